@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from itertools import islice
 from pathlib import Path
 
 import grpc
@@ -40,12 +41,15 @@ def test_containers_get_the_devices_that_a_driver_prepares(tmp_path, monkeypatch
         environment = {**os.environ, "KUBECONFIG": str(kube.kubeconfig_path)}
         with run_process([sys.executable, str(EXAMPLE / "driver.py"), "node-0"], env=environment):
             kube.apply(EXAMPLE / "gpus.yaml")
-            variables = ""
-            for pod in ("training", "inference"):
+            variables = []
+            for pod, count in (("training", 1), ("inference", 2)):
                 kube.wait(f"pod/{pod}", "Ready", timeout_s=WAIT_S)
-                command = [*kubectl_command(kube.kubeconfig_path), "logs", pod]
-                variables += subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S, check=True).stdout
-            assert sorted(variables.split()) == ["GPU_0=ready", "GPU_1=ready", "GPU_2=ready"]
+                # A pod is ready before its program has printed anything.
+                command = [*kubectl_command(kube.kubeconfig_path), "logs", "--follow", pod]
+                with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as log:
+                    variables += islice(log.stdout, count)
+                    log.terminate()
+            assert sorted(variables) == ["GPU_0=ready\n", "GPU_1=ready\n", "GPU_2=ready\n"]
             folder = Path(kube.get("node/node-0")["metadata"]["annotations"][FOLDER_ANNOTATION])
             assert list_devices(folder / "pod-resources" / "kubelet.sock") == ["gpu-0", "gpu-1", "gpu-2"]
             assert len([*(folder / "cdi").iterdir()]) == 2

@@ -187,6 +187,7 @@ async def test_a_watch_misses_nothing_when_etcd_restarts(tmp_path: Path):
         async with run_api_server(store) as url, run_informer(url) as informer, open_writer(url) as writer:
             for number in range(10):
                 await writer.create(f"before-{number}")
+            await store.get(b"any")  # waits for the log: a single etcd 3.5.1 answers writes before (etcd issue 14370)
             etcd.kill()
             late = asyncio.create_task(writer.create("during"))
             await asyncio.sleep(0)

@@ -36,6 +36,8 @@ STEP = 10_000
 SETTLE_S = 15.0
 """Until the events of the registration are written, and all nodes have renewed their leases once."""
 IDLE_S = 30.0
+QUIET_S, QUIET_SHARE = 1.0, 0.1
+"""A cluster has finished its work if it needs, for so long, at most this share of a processor more than an idle one."""
 DEPLOYMENTS = "apps/v1/deployments"
 
 
@@ -89,12 +91,21 @@ class Pods:
             self._changed.clear()
             await self._changed.wait()
 
+    async def _until_quiet(self) -> None:
+        """Events about pods may be written long after these run. They are a part of their price, not of that of the next ones."""
+        while True:
+            busy_s = self._plane.cpu_s()
+            await asyncio.sleep(QUIET_S)
+            if (self._plane.cpu_s() - busy_s) / QUIET_S < self.idle_share + QUIET_SHARE:
+                return
+
     async def _measure(self, work: str, change: Awaitable[object], count: int) -> None:
         changed, busy_s, began_s = abs(count - self._running), self._plane.cpu_s(), time.monotonic()
         await change
         await self._until(count)
         took_s = time.monotonic() - began_s
-        spent_s = self._plane.cpu_s() - busy_s - self.idle_share * took_s
+        await self._until_quiet()
+        spent_s = self._plane.cpu_s() - busy_s - self.idle_share * (time.monotonic() - began_s)
         self._report.add(f"{work}, each pod", spent_s / changed * 1e3, "ms of CPU")
         print(f"    {changed / took_s:,.0f}/s, {self._plane.memory_mb():,.0f} MB", flush=True)
 

@@ -23,7 +23,8 @@ from apiserver.objects.meta import format_micro_time, format_time
 log = logging.getLogger(__name__)
 
 MAX_QUEUED = 10_000
-MAX_AT_ONCE = 8
+MAX_AT_ONCE = 64
+"""As many as the scheduler binds at a time. With fewer, its events are late, and dropped in the end."""
 MAX_MESSAGE = 1024
 ATTEMPTS = 12
 RETRY_S = 10.0
@@ -106,17 +107,18 @@ class EventRecorder:
             self._writer.cancel()
             await asyncio.wait([self._writer])
 
+    def _new_name(self, about: str) -> str:
+        """As in client-go: the object's name and a hexadecimal time, here with a sequence for the nanoseconds."""
+        self._sequence += 1
+        prefix = about[:220].rstrip("-.")  # "-." and ".." are not allowed
+        return f"{prefix}.{int(self._clock.now_s() * 1e6) * 1000 + self._sequence % 1000:x}"
+
     def _build(self, obj: Object, type: str, reason: str, message: str, action: str, field_path: str) -> Object:
         metadata = obj["metadata"]
-        namespace = metadata.get("namespace") or "default"
-        self._sequence += 1
-        # A unique name, as in client-go: the object's name and a hexadecimal time, here with a sequence for the nanoseconds.
-        prefix = metadata["name"][:220].rstrip("-.")  # "-." and ".." are not allowed
-        suffix = f"{int(self._clock.now_s() * 1e6) * 1000 + self._sequence % 1000:x}"
         return {
             "apiVersion": "v1",
             "kind": "Event",
-            "metadata": {"name": f"{prefix}.{suffix}", "namespace": namespace},
+            "metadata": {"name": self._new_name(metadata["name"]), "namespace": metadata.get("namespace") or "default"},
             "involvedObject": reference_to(obj) | ({"fieldPath": field_path} if field_path else {}),
             "reason": reason,
             "message": message,
@@ -156,15 +158,20 @@ class EventRecorder:
         return list(taken.values())
 
     async def _try_write(self, key: Key, queued: _Queued) -> None:
-        event = queued.event
+        event, may_be_written = queued.event, False
         for _ in range(ATTEMPTS):
             try:
                 await self._write_one(key, queued)
             except ServerUnreachableError as error:
                 log.debug("event %s %s: %s", event["reason"], event["message"], error)
+                may_be_written = True
                 await self._clock.routine.sleep(RETRY_S)
                 continue
             except StatusError as error:
+                if error.reason == "AlreadyExists" and not may_be_written:
+                    # While the time stands still, another recorder chooses the same names.
+                    event["metadata"]["name"] = self._new_name(event["involvedObject"]["name"])
+                    continue
                 # For example, a namespace that is being deleted accepts no events.
                 log.debug("event %s %s: %s", event["reason"], event["message"], error)
             except Exception:

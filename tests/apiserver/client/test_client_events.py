@@ -35,6 +35,14 @@ async def test_a_repeated_event_increases_the_count(recorder, api):
     assert event["source"] == {"component": "tester"} and event["metadata"]["name"].startswith("p.")
 
 
+async def test_two_recorders_lose_no_event_while_the_time_stands_still(client, clock, api):
+    for component in ("first", "second"):
+        recorder = EventRecorder(client, component=component, clock=clock)
+        recorder.event(POD, "Normal", "Seen", f"by the {component}")
+        await recorder.flushed()
+    assert sorted(event["message"] for event in api.all("events")) == ["by the first", "by the second"]
+
+
 async def test_an_instance_writes_events_of_the_newer_form(client, clock, api):
     recorder = EventRecorder(client, component="tester", clock=clock, instance="tester-1")
     recorder.event(POD, "Warning", "Failed", "it did not work", action="Trying")

@@ -17,7 +17,7 @@ import logging
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
-from typing import Any, NamedTuple, Unpack
+from typing import Any, Unpack
 
 from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
@@ -28,6 +28,7 @@ from apiserver.client.timing import LoopClock, TimerClock
 log = logging.getLogger(__name__)
 
 IndexFunction = Callable[[Object], Iterable[str]]
+Handlers = list[Callable[..., object]]
 
 NAMESPACE_INDEX = "namespace"
 OWNER_INDEX = "owner"
@@ -111,12 +112,6 @@ class Store:
                     del index[value]
 
 
-class Handler(NamedTuple):
-    on_add: Callable[[Object], object] | None
-    on_update: Callable[[Object, Object], object] | None
-    on_delete: Callable[[Object], object] | None
-
-
 class Informer:
     """One watch, one store, any number of handlers. It works while `run` runs, usually through an InformerFactory."""
 
@@ -130,7 +125,9 @@ class Informer:
     ) -> None:
         self.resource = resource_name(resource)
         self.store = Store()
-        self._handlers: list[Handler] = []
+        self._on_add: Handlers = []
+        self._on_update: Handlers = []
+        self._on_delete: Handlers = []
         self._synced = asyncio.Event()
         receiver = weakref.proxy(self)  # so that there is no reference cycle (see kvcluster/process/collector.py)
         self._reflector = Reflector(client, resource, receiver, clock or LoopClock(), random, **selection)
@@ -178,10 +175,14 @@ class Informer:
             changed = on_change
             on_add = on_add or changed
             on_update = on_update or (lambda old, new: changed(new))
-        self._handlers.append(Handler(on_add, on_update, on_delete))
+        if on_update is not None:
+            self._on_update.append(on_update)
+        if on_delete is not None:
+            self._on_delete.append(on_delete)
         if on_add is not None:
+            self._on_add.append(on_add)
             for obj in self.store.objects():
-                self._notify(on_add, obj)
+                self._notify([on_add], obj)
 
     # ------------------------------------------------------------------------------------------------ changes
 
@@ -216,29 +217,22 @@ class Informer:
             old = None
         if old is None:
             self.store.set(key, obj)
-            for handler in self._handlers:
-                if handler.on_add is not None:
-                    self._notify(handler.on_add, obj)
+            self._notify(self._on_add, obj)
         elif old["metadata"].get("resourceVersion") != obj["metadata"].get("resourceVersion"):
             self.store.set(key, obj)
-            for handler in self._handlers:
-                if handler.on_update is not None:
-                    self._notify(handler.on_update, old, obj)
+            self._notify(self._on_update, old, obj)
 
     def _removed(self, key: str, last: Object | None) -> None:
         old = self.store.remove(key)
-        if old is None:
-            return
-        for handler in self._handlers:
-            if handler.on_delete is not None:
-                self._notify(handler.on_delete, last or old)
+        if old is not None:
+            self._notify(self._on_delete, last or old)
 
-    def _notify(self, function: Callable[..., object], *objects: Object) -> None:
-        # An error in one handler must not end the watch that the others share.
-        try:
-            function(*objects)
-        except Exception:
-            log.exception("a handler of %s raised", self.resource)
+    def _notify(self, handlers: Handlers, *objects: Object) -> None:
+        for handler in handlers:
+            try:
+                handler(*objects)
+            except Exception:  # an error in one handler must not end the watch that the others share
+                log.exception("a handler of %s raised", self.resource)
 
 
 class InformerFactory:

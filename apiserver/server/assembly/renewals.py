@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 
 from apiserver.objects.meta import format_micro_time, format_time
 from apiserver.server.admission import UPDATE
-from apiserver.server.registry import Registry, writing_as
+from apiserver.server.registry import Registry, write_as
 from apiserver.server.storage import Replacement
 
 LEASES = "coordination.k8s.io", "v1", "leases"
@@ -24,7 +24,7 @@ async def renew_leases(
 ) -> set[str]:
     """Sets `renewTime` of these Leases to the present. Returns the names of those that were renewed.
 
-    user, user_agent: the author of the writes. Raises the errors of the store.
+    user, user_agent: the author of the writes of this task. Raises the errors of the store.
     """
     resource = registry.catalog.builtin(*LEASES)
     if registry.has_steps(UPDATE, resource):
@@ -37,14 +37,14 @@ async def renew_leases(
         renewed = b"" if stored is None else renew(stored.value)
         if stored is not None and renewed:
             changes[name] = stored, renewed
+    write_as(user, user_agent)
     done: set[str] = set()
     for begin in range(0, len(changes), MAX_TOGETHER):
         some = list(changes)[begin : begin + MAX_TOGETHER]
         (first, value), *others = (changes[name] for name in some)
         also = [Replacement(stored.key, renewed, stored.revision) for stored, renewed in others]
-        with writing_as(user, user_agent):
-            if await store.replace(first, value, also=also) is not None:
-                done.update(some)
+        if await store.replace(first, value, also=also) is not None:
+            done.update(some)
     return done
 
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import partial
 from time import perf_counter
 from typing import Protocol
 
@@ -40,7 +39,8 @@ from apiserver.server.http.objects import (
 from apiserver.server.http.request_counts import RequestCounts, Series
 from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, Target
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_indented
-from apiserver.server.registry import Registry, writing_as
+from apiserver.server.registry import Registry, write_as
+from kvcluster.process.tasks import end_tasks
 
 PROXY = "proxy"
 """The only subresource whose URL may have a longer path."""
@@ -95,7 +95,7 @@ class Pipeline:
         self._handlers = handlers
         self._address = address
         self._is_store_up = is_store_up
-        self._writes: set[asyncio.Task[Response]] = set()
+        self._writes: dict[asyncio.Future[Response], asyncio.Task[None]] = {}  # by what their clients wait for
         self._routed: Catalog | None = None  # the catalog that `_routes` is for
         self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler | None, Series]] = {}
 
@@ -154,32 +154,34 @@ class Pipeline:
     async def _finish(self, request: Request, kind: str) -> Response:
         """Waits for a write, which is completed even if the client hangs up or its time is over: an object and the addresses that
         were reserved for it must not get out of step. The time limits of the store bound how long this takes."""
-        agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
-        with writing_as(request.user.name, agent, manager, request.info.subresource):
-            write = asyncio.create_task(self._answer(request, kind))
-        self._writes.add(write)
-        is_done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        write.add_done_callback(partial(self._finished, is_done))
+        answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        self._writes[answer] = asyncio.create_task(self._write(request, kind, answer))
         try:
-            await is_done  # like asyncio.shield, which takes twice as long
-            return write.result()
+            return await answer  # like asyncio.shield, which takes twice as long
         except asyncio.CancelledError:
-            write.add_done_callback(_close_unread)
+            if not answer.cancelled():
+                _close_unread(answer.result())
             raise
 
-    def _finished(self, is_done: asyncio.Future[None], write: asyncio.Task[Response]) -> None:
-        self._writes.discard(write)
-        if not is_done.done():
-            is_done.set_result(None)
+    async def _write(self, request: Request, kind: str, answer: asyncio.Future[Response]) -> None:
+        agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
+        write_as(request.user.name, agent, manager, request.info.subresource)
+        try:
+            response = await self._answer(request, kind)
+            if answer.cancelled():
+                _close_unread(response)
+            else:
+                answer.set_result(response)
+        finally:
+            del self._writes[answer]
+            if not answer.done():
+                answer.cancel()
 
     async def stop(self, grace_s: float) -> None:
         """Waits up to `grace_s` seconds for writes that are not finished, then cancels them."""
         if self._writes:
-            _, late = await asyncio.wait(self._writes, timeout=grace_s)
-            for write in late:
-                write.cancel()
-            if late:
-                await asyncio.wait(late)
+            _, late = await asyncio.wait(self._writes.values(), timeout=grace_s)
+            await end_tasks(late)
 
     async def _answer(self, request: Request, kind: str) -> Response:
         """kind: what `in_flight` counts the request as."""
@@ -269,10 +271,9 @@ class Pipeline:
         )
 
 
-def _close_unread(write: asyncio.Task[Response]) -> None:
+def _close_unread(response: Response) -> None:
     """Closes the connection to another server in a response that nobody waits for any more."""
-    response = None if write.cancelled() or write.exception() else write.result()
-    if response is not None and response.stream is not None:
+    if response.stream is not None:
         response.stream.close()
-    if response is not None and response.tunnel is not None:
+    if response.tunnel is not None:
         response.tunnel.writer.close()

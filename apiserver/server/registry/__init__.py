@@ -20,5 +20,5 @@ from apiserver.server.registry.metadata import check_identity, check_names, chec
 from apiserver.server.registry.registry import Allocator, Registry, Reservation
 from apiserver.server.registry.resources import as_served
 from apiserver.server.registry.stored_messages import convert_stored, find_unreadable
-from apiserver.server.registry.writers import Writers, writing_as
+from apiserver.server.registry.writers import Writers, write_as
 from apiserver.server.registry.writes import Write, edited

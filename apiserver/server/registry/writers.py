@@ -1,15 +1,13 @@
 """Remembers who has made the newest writes, because objects tell neither who has deleted them nor who has removed a field.
 
-    with writing_as("ada", "kubectl/v1.37", manager="kubectl-edit"):
-        task = asyncio.create_task(write())        # every write of this task has this author
+    write_as("ada", "kubectl/v1.37", manager="kubectl-edit")        # every later write of this task has this author
 
-A write outside of such a block is the API server's own.
+A write of any other task is the API server's own.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import lru_cache
 from typing import NamedTuple
@@ -38,14 +36,9 @@ _SERVER = Writer()
 _writer: ContextVar[Writer] = ContextVar("writer", default=_SERVER)
 
 
-@contextmanager
-def writing_as(user: str, user_agent: str, manager: str = "", subresource: str = "") -> Iterator[None]:
-    """Names the author of the writes in this block, and in tasks that are created in it."""
-    token = _writer.set(_find_writer(user, user_agent, manager, subresource))
-    try:
-        yield
-    finally:
-        _writer.reset(token)
+def write_as(user: str, user_agent: str, manager: str = "", subresource: str = "") -> None:
+    """Names the author of the further writes of this task, and of tasks that it creates."""
+    _writer.set(_find_writer(user, user_agent, manager, subresource))
 
 
 class Writers:

@@ -10,7 +10,7 @@ from apiserver.client import key_of as object_key
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import Code, Status
 from apiserver.scheduler.permits import Permits
-from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of
+from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of, scheduler_of
 from apiserver.scheduler.profile import Profile
 from apiserver.scheduler.queue import SchedulingQueue
 from apiserver.scheduler.reports import Reporter
@@ -62,6 +62,8 @@ class EventHandlers:
         self._wake()
 
     def _on_pod(self, event: str, pod: Object) -> None:
+        if not pod["spec"].get("nodeName") and scheduler_of(pod) not in self._profiles:
+            return
         info = PodInfo(pod)
         if info.node_name:
             self._has_node(info.key)
@@ -69,7 +71,7 @@ class EventHandlers:
             self._cache.set_pod(info)
             gone = was is not None and self._cache.node_of(info.key) is None
             self.on_event("Pod/Delete" if gone else event)
-        elif info.scheduler_name not in self._profiles or info.is_terminating or info.is_finished:
+        elif info.is_terminating or info.is_finished:
             self._queue.remove(info.key)  # it may be there, if a finalizer keeps the pod after its deletion
             self._cache.withdraw(info.key)
         elif not self._cache.is_assumed(info.key):

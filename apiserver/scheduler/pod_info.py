@@ -25,6 +25,11 @@ def key_of(pod: dict[str, Any]) -> PodKey:
     return PodKey(metadata.get("namespace", ""), metadata["name"], metadata.get("uid", ""))
 
 
+def scheduler_of(pod: dict[str, Any]) -> str:
+    """The name of the scheduler, or of the profile, that the pod asks for. It never changes."""
+    return (pod.get("spec") or {}).get("schedulerName") or "default-scheduler"
+
+
 ASSUMED_WHEN_UNSET = {"cpu": 100, "memory": 200 * 1024 * 1024}
 """The requests that scores assume for a container without requests, as in Kubernetes, so that such pods are spread too."""
 
@@ -79,7 +84,7 @@ class PodInfo:
             self.key = key_of(pod)
             self.labels: dict[str, str] = metadata.get("labels") or {}
             self.priority: int = spec.get("priority") or 0
-            self.scheduler_name: str = spec.get("schedulerName") or "default-scheduler"
+            self.scheduler_name: str = scheduler_of(pod)
             self.requests = reserved_requests(pod)
             scored = reserved_requests(pod, ASSUMED_WHEN_UNSET)
             self.scored = self.requests if scored == self.requests else scored

@@ -66,7 +66,7 @@ class DisruptionController(ObjectController):
         self._deployments = context.informers.informer(_DEPLOYMENTS)
         self._plurals: dict[tuple[str, str], str] = {}  # by group and kind
         self._recorder = context.recorder("controllermanager")
-        watch_members(self._pods, self._pod_seen)
+        watch_members(self._pods, self._objects, self._pod_seen)
         owner_updated = if_changed(
             lambda owner: (owner["spec"].get("replicas"), controller_of(owner)), self._owner_seen
         )

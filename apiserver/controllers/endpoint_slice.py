@@ -228,7 +228,7 @@ def watch_pods(pods: Informer, services: Informer, queue: WorkQueue[str]) -> Non
             # A reconcile looks at all pods, so changes are collected longer if there are many.
             queue.add_after(key_of(service), gather_s(len(pods.store)) * ENDPOINTS_SHARE)
 
-    watch_members(pods, changed)
+    watch_members(pods, services, changed)
 
 
 def build_port(port: BackendPort) -> Object:

@@ -17,8 +17,6 @@ DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 
 _PHASE_RANK = {"Pending": 0, "Unknown": 1, "Running": 2}
 
-_COUNTED_METADATA = ("deletionTimestamp", "labels", "ownerReferences")
-
 _WAIT_PER_POD_S = 0.0001
 _MANY = 50
 
@@ -98,17 +96,28 @@ def is_relevant_change(old: Object, pod: Object) -> bool:
     """Whether an update changes what controllers read that count pods or list their addresses."""
     before, after = old.get("status") or {}, pod.get("status") or {}
     return (
-        any(before.get(field) != after.get(field) for field in ("phase", "podIP", "podIPs"))
+        _counted_status(before) != _counted_status(after)
+        or _counted_metadata(old["metadata"]) != _counted_metadata(pod["metadata"])
         or (before.get("conditions") != after.get("conditions") and _readiness(old) != _readiness(pod))
-        or any(old["metadata"].get(field) != pod["metadata"].get(field) for field in _COUNTED_METADATA)
     )
 
 
-def watch_members(pods: Informer, changed: Callable[[Object], object]) -> None:
-    """Calls `changed` with each pod whose change is relevant; also with the former one if it had other labels."""
+def _counted_status(status: Object) -> tuple[object, ...]:
+    return status.get("phase"), status.get("podIP"), status.get("podIPs")
+
+
+def _counted_metadata(metadata: Object) -> tuple[object, ...]:
+    return metadata.get("deletionTimestamp"), metadata.get("labels"), metadata.get("ownerReferences")
+
+
+def watch_members(pods: Informer, groups: Informer, changed: Callable[[Object], object]) -> None:
+    """Calls `changed` with each pod whose change is relevant; also with the former one if it had other labels.
+
+    groups: the objects that select pods, such as Services.
+    """
 
     def updated(old: Object, pod: Object) -> None:
-        if is_relevant_change(old, pod):
+        if groups.store and is_relevant_change(old, pod):
             changed(pod)
             if old["metadata"].get("labels") != pod["metadata"].get("labels"):
                 changed(old)

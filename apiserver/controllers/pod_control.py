@@ -24,6 +24,9 @@ EXPIRY_S = 300.0
 PODS = "pods"
 BURST = 500
 """At most this many creations or deletions in one reconcile."""
+MAX_REQUESTS = 32
+"""At most this many of them at a time, so that the scheduler and the nodes keep up: pods that wait for them in thousands take
+memory, and are decoded again for each step. Owners share the number, but none waits for the requests of another."""
 
 Item = TypeVar("Item")
 
@@ -87,20 +90,27 @@ def pod_from_template(template: Object, owner: Object, name_prefix: str = "") ->
     return {"apiVersion": "v1", "kind": "Pod", "metadata": made, "spec": deep_copy(template.get("spec") or {})}
 
 
+def _batches(items: Sequence[Item], size: int, limit: Callable[[], int]) -> Iterator[Sequence[Item]]:
+    """size: of the first batch. Each further one is twice as large, up to `limit()`."""
+    start = 0
+    while start < len(items):
+        size = min(size, limit())
+        yield items[start : start + size]
+        start += size
+        size *= 2
+
+
 async def slow_start(
-    items: Sequence[Item], act: Callable[[Item], Awaitable[object]]
+    items: Sequence[Item], act: Callable[[Item], Awaitable[object]], limit: Callable[[], int] = lambda: MAX_REQUESTS
 ) -> tuple[int, BaseException | None]:
     """Returns how many calls succeeded, and the first failure. After a failure no further batch is started."""
-    done, batch, start = 0, 1, 0
-    while start < len(items):
-        some = items[start : start + batch]
-        results = await asyncio.gather(*(act(item) for item in some), return_exceptions=True)
+    done = 0
+    for batch in _batches(items, 1, limit):
+        results = await asyncio.gather(*map(act, batch), return_exceptions=True)
         failures = [result for result in results if isinstance(result, BaseException)]
-        done += len(some) - len(failures)
+        done += len(batch) - len(failures)
         if failures:
             return done, failures[0]
-        start += batch
-        batch *= 2
     return done, None
 
 
@@ -111,18 +121,32 @@ class PodControl:
         self._client = client
         self._recorder = recorder
         self._expectations = expectations
+        self._busy_owners = 0
 
     async def change(self, key: str, owner: Object, *, create: Objects = [], delete: Objects = []) -> None:  # noqa: B006
         """Creates and deletes pods. Raises the first failure, usually a StatusError, and does not undo earlier changes."""
+        self._busy_owners += 1
+        try:
+            await self._change(key, owner, create, delete)
+        finally:
+            self._busy_owners -= 1
+
+    def _share(self) -> int:
+        """How many requests one owner may send at a time."""
+        return max(MAX_REQUESTS // self._busy_owners, 1)
+
+    async def _change(self, key: str, owner: Object, create: Objects, delete: Objects) -> None:
         self._expectations.expect(key, len(create), [pod["metadata"]["uid"] for pod in delete])
-        done, failure = await slow_start(create, lambda pod: self._create(owner, pod))
+        done, failure = await slow_start(create, lambda pod: self._create(owner, pod), self._share)
         if failure is not None:
             # The watch will never show a pod that was not created.
             self._expectations.creation_seen(key, len(create) - done)
             for pod in delete:
                 self._expectations.deletion_seen(key, pod["metadata"]["uid"])
             raise failure
-        results = await asyncio.gather(*(self._delete(key, owner, pod) for pod in delete), return_exceptions=True)
+        results = []
+        for batch in _batches(delete, MAX_REQUESTS, self._share):
+            results += await asyncio.gather(*(self._delete(key, owner, pod) for pod in batch), return_exceptions=True)
         failure = next((result for result in results if result is not None), None)
         if failure is not None:
             raise failure

@@ -31,7 +31,7 @@ class PodOwnerController(Controller):
         self._recorder = context.recorder(self.component)
         self._control = PodControl(context.client, self._recorder, self._expectations)
         index_orphans(self._pods)
-        self._owners.add_handler(on_change=self.enqueue, on_delete=self._owner_deleted)
+        self._owners.add_handler(on_add=self.enqueue, on_update=self._owner_updated, on_delete=self._owner_deleted)
         self._pods.add_handler(on_add=self._pod_added, on_update=self._pod_updated, on_delete=self._pod_deleted)
 
     @abstractmethod
@@ -41,6 +41,9 @@ class PodOwnerController(Controller):
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
         """Returns a function that says whether the owner may have a pod."""
         return selector_matches(owner)
+
+    def _owner_updated(self, old: Object, owner: Object) -> None:
+        self.enqueue(owner)
 
     def _owner_deleted(self, owner: Object) -> None:
         self._expectations.forget(key_of(owner))
@@ -58,6 +61,8 @@ class PodOwnerController(Controller):
             self._pods_changed(owner)
 
     def _pod_updated(self, old: Object, pod: Object) -> None:
+        if not self._owners.store:
+            return
         owner = former = owner_of(pod, self.kind, self._owners)
         if old["metadata"].get("ownerReferences") != pod["metadata"].get("ownerReferences"):
             former = owner_of(old, self.kind, self._owners)

@@ -46,6 +46,12 @@ class ReplicaSetController(PodOwnerController):
         known = self._replicas.get(key_of(owner))  # a set that shrinks to 0 still has its pods
         return gather_s(max(owner["spec"].get("replicas") or 0, 0 if known is None else len(known)))
 
+    def _owner_updated(self, old: Object, owner: Object) -> None:
+        """A new status is no reason to count at once, unless pods are missing or surplus: each count would cause the next."""
+        is_complete = (owner.get("status") or {}).get("replicas", 0) == owner["spec"].get("replicas")
+        has_only_news = is_complete and version_of(old) == version_of(owner)
+        self.queue.add_after(key_of(owner), self._delay_s(owner) if has_only_news else 0)
+
     def _is_relevant(self, old: Object, pod: Object) -> bool:
         if not super()._is_relevant(old, pod):
             return False

@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 SLOW_BINDING_S = 1.0
 """A binding that takes longer does not count for `max_bindings` any more: it waits for something, such as a volume."""
-PODS_PER_TURN = 8
+PODS_PER_TURN = 32
 """The number of decisions after which watches, bindings and other clients get a turn of the event loop."""
 
 

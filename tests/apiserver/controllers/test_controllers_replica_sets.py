@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from apiserver.client import InformerFactory
 from apiserver.controllers.ownership import claim, index_orphans
+from apiserver.controllers.pod_control import MAX_REQUESTS
 from apiserver.controllers.replica_set import ReplicaSetController
 from apiserver.errors import StatusError
 from tests.apiserver.controllers.conftest import CONTAINERS
+from tests.apiserver.transports import PassingTransport
 
 RCS, SETS = "replicationcontrollers", "apps/v1/replicasets"
 
@@ -97,6 +101,52 @@ async def test_while_many_pods_end_they_are_not_counted_for_each(world, counted)
     assert len(counted) - before <= 1
     await world.settle()
     assert not (await world.one(SETS, "rs"))["status"].get("terminatingReplicas")
+
+
+async def test_a_new_status_of_many_pods_is_no_reason_to_count_them_at_once(world, counted):
+    await world.run("replicaset-controller")
+    await world.client.create(SETS, build_set("web", 60))
+    await world.until(lambda: has_replicas(world, "web", 60), step_s=0.001)
+    await world.settle()
+    before = len(counted)
+    await world.client.patch_status(SETS, "web", {"status": {"terminatingReplicas": 7}}, "default")
+    await world.turn()
+    assert len(counted) == before
+    await world.settle()
+    assert not (await world.one(SETS, "web"))["status"].get("terminatingReplicas")
+
+
+def build_set(name: str, replicas: int) -> dict:
+    template = {"metadata": {"labels": {"app": name}}, "spec": {"containers": CONTAINERS}}
+    spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
+    return {"metadata": {"name": name, "namespace": "default"}, "spec": spec}
+
+
+async def has_replicas(world, name: str, wanted: int) -> bool:
+    return (await world.one(SETS, name))["status"].get("replicas") == wanted
+
+
+class StuckWebPods(PassingTransport):
+    """Creates 63 pods of the ReplicaSet "web", and answers no request for a further one. asked: the number of all."""
+
+    asked = 0
+
+    async def request(self, method, path, *, body=b"", **others):
+        if method == "POST" and b'"generateName":"web-"' in body:
+            self.asked += 1
+            if self.asked > 63:
+                await asyncio.Event().wait()
+        return await super().request(method, path, body=body, **others)
+
+
+async def test_few_pods_are_created_at_a_time_and_no_owner_waits_for_another(world):
+    transport = world.connect_through(StuckWebPods)
+    await world.run("replicaset-controller")
+    await world.client.create(SETS, build_set("web", 200))
+    await world.until(lambda: transport.asked > 63)
+    await world.client.create(SETS, build_set("blog", 3))
+    await world.until(lambda: has_replicas(world, "blog", 3))
+    assert transport.asked == 63 + MAX_REQUESTS
 
 
 async def test_while_many_pods_become_ready_they_are_counted_once_a_second(world, counted):

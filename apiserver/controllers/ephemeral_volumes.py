@@ -10,6 +10,7 @@ from apiserver.controllers.controller import Context, Controller
 from apiserver.controllers.ownership import controller_reference
 from apiserver.controllers.volume_protection import CLAIMS, PODS, index_by_claim, pods_with
 from apiserver.errors import already_exists
+from apiserver.objects.placement import claim_of
 
 
 class EphemeralVolumeController(Controller):
@@ -59,7 +60,7 @@ def _build_claim(pod: Object, volume: Object) -> Object:
     metadata, template = pod["metadata"], volume["ephemeral"]["volumeClaimTemplate"]
     given = template.get("metadata") or {}
     made = {
-        "name": f"{metadata['name']}-{volume['name']}",
+        "name": claim_of(volume, metadata["name"]),
         "namespace": metadata["namespace"],
         "ownerReferences": [controller_reference(pod)],
         **{field: given[field] for field in ("labels", "annotations") if field in given},

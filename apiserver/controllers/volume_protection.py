@@ -22,6 +22,7 @@ from apiserver.client import (
 from apiserver.controllers.controller import Context, ObjectController, patch_status, set_finalizer
 from apiserver.controllers.pods import node_name_of
 from apiserver.objects.meta import format_time
+from apiserver.objects.placement import claim_of
 
 CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"
@@ -120,12 +121,8 @@ def pods_with(claim_key: str, pods: Informer) -> Objects:
 
 def claims_of(pod: Object, *, ephemeral: bool = True) -> list[str]:
     """The keys of the claims that a pod names. ephemeral: also those of its ephemeral volumes."""
-    metadata, names = pod["metadata"], []
-    for volume in (pod.get("spec") or {}).get("volumes") or ():
-        if volume.get("persistentVolumeClaim"):
-            names.append(volume["persistentVolumeClaim"].get("claimName", ""))
-        elif ephemeral and volume.get("ephemeral"):
-            names.append(f"{metadata['name']}-{volume['name']}")
+    metadata, volumes = pod["metadata"], (pod.get("spec") or {}).get("volumes") or ()
+    names = [claim_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
     return [f"{metadata.get('namespace', '')}/{name}" for name in names if name]
 
 

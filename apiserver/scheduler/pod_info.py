@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import controller_of, is_finished
 from apiserver.objects.meta import label_selector_of
-from apiserver.objects.placement import host_ports, reserved_requests
+from apiserver.objects.placement import claim_of, host_ports, reserved_requests
 from apiserver.scheduler.affinity_terms import AffinityTerm, affinity_terms
 
 
@@ -52,13 +52,7 @@ def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> t
 
 def _claims(name: str, spec: dict[str, Any]) -> tuple[str, ...]:
     """The names of the claims of a pod's volumes, including those of ephemeral volumes."""
-    names = []
-    for volume in spec.get("volumes") or ():
-        if "persistentVolumeClaim" in volume:
-            names.append(volume["persistentVolumeClaim"].get("claimName", ""))
-        elif "ephemeral" in volume:
-            names.append(f"{name}-{volume['name']}")
-    return tuple(names)
+    return tuple(filter(None, (claim_of(volume, name) for volume in spec.get("volumes") or ())))
 
 
 class PodInfo:

@@ -13,7 +13,7 @@ from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.pod_fields import PodFacts, field_text, find_container, resource_text
 from apiserver.nodes.reports import os_error_text
 from apiserver.nodes.runtimes import RuntimeFailure
-from apiserver.objects.placement import is_kept_for
+from apiserver.objects.placement import claim_of, is_kept_for
 
 FILE_KINDS = ("configMap", "secret", "downwardAPI", "projected")
 DEFAULT_MODE = 0o644
@@ -88,7 +88,7 @@ class VolumeError(Exception):
 async def find_claimed(pod: Object, volume: Object, find: Find) -> Object:
     """The persistent volume that is bound to the claim of a volume. Raises VolumeError."""
     metadata = pod["metadata"]
-    name = (volume.get("persistentVolumeClaim") or {}).get("claimName") or f"{metadata['name']}-{volume['name']}"
+    name = claim_of(volume, metadata["name"])
     claim = await find("persistentvolumeclaims", metadata["namespace"], name)
     if claim is None:
         raise VolumeError(f'persistentvolumeclaim "{name}" not found')

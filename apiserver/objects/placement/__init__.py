@@ -82,6 +82,7 @@ from apiserver.objects.placement.volumes import (
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
     SELECTED_NODE,
+    claim_of,
     find_mismatch,
     is_bound_claim,
     is_free_volume,

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from apiserver.objects.meta import Object
+from apiserver.objects.placement.volumes import claim_of
 
 MIRROR = "kubernetes.io/config.mirror"
 """Annotation of pods that a kubelet runs from files. The API server only shows them."""
@@ -45,11 +46,7 @@ def objects_of_pod(pod: Object) -> set[ObjectKey]:
     named = [(plural, reference_name(each)) for plural, each in named_parts([spec.get(field) for field in fields])]
     named += [("secrets", reference_name(each)) for each in spec.get("imagePullSecrets") or ()]
     named += [("serviceaccounts", spec.get("serviceAccountName"))]
-    for volume in spec.get("volumes") or ():
-        if volume.get("persistentVolumeClaim"):
-            named.append(("persistentvolumeclaims", volume["persistentVolumeClaim"]["claimName"]))
-        elif volume.get("ephemeral"):
-            named.append(("persistentvolumeclaims", f"{metadata['name']}-{volume['name']}"))
+    named += [("persistentvolumeclaims", claim_of(volume, metadata["name"])) for volume in spec.get("volumes") or ()]
     claims = [*(spec.get("resourceClaims") or ()), *(status.get("resourceClaimStatuses") or ())]
     claims.append(status.get("extendedResourceClaimStatus") or {})
     named += [("resourceclaims", each.get("resourceClaimName")) for each in claims]

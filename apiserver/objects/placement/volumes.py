@@ -19,6 +19,13 @@ SELECTED_NODE = "volume.kubernetes.io/selected-node"
 NO_PROVISIONER = "kubernetes.io/no-provisioner"
 
 
+def claim_of(volume: Object, pod_name: str) -> str:
+    """The name of the claim behind a volume of a pod; "" for other volumes. That of an ephemeral one may not exist yet."""
+    if volume.get("ephemeral"):
+        return f"{pod_name}-{volume['name']}"
+    return str((volume.get("persistentVolumeClaim") or {}).get("claimName") or "")
+
+
 def is_bound_claim(claim: Object) -> bool:
     return bool(claim["spec"].get("volumeName")) and BIND_COMPLETED in (claim["metadata"].get("annotations") or {})
 

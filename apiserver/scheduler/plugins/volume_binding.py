@@ -26,6 +26,7 @@ from apiserver.objects.placement import (
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
     SELECTED_NODE,
+    claim_of,
     is_bound_claim,
     smallest_volume,
     volume_reaches,
@@ -257,7 +258,7 @@ def _chosen(state: CycleState, node_name: str) -> list[tuple[Object, Object | No
 def _refusal(pod: PodInfo, name: str, claim: Object | None) -> str:
     """Why the pod fits on no node because of this claim; "" if the claim is valid."""
     is_ephemeral = any(
-        "ephemeral" in volume and f"{pod.key.name}-{volume['name']}" == name for volume in pod.spec["volumes"]
+        "ephemeral" in volume and claim_of(volume, pod.key.name) == name for volume in pod.spec["volumes"]
     )
     if claim is None and is_ephemeral:
         return f'waiting for ephemeral volume controller to create the persistentvolumeclaim "{name}"'

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, objects_of_pod
+from apiserver.objects.placement import MIRROR, claim_of, objects_of_pod
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Step, refuse
 from apiserver.server.auth import node_of
 
@@ -157,9 +157,7 @@ async def _audiences_of(attributes: Attributes, pod: Object) -> set[str]:
             if source.get("serviceAccountToken"):
                 found.add(source["serviceAccountToken"].get("audience") or "")
         drivers.add((volume.get("csi") or {}).get("driver") or "")
-        claim = (volume.get("persistentVolumeClaim") or {}).get("claimName")
-        if volume.get("ephemeral"):
-            claim = f"{pod['metadata']['name']}-{volume['name']}"
+        claim = claim_of(volume, pod["metadata"]["name"])
         if claim:
             drivers.add(await _driver_of(attributes, claim))
     for name in drivers - {""}:

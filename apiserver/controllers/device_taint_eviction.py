@@ -18,7 +18,14 @@ from apiserver.controllers.resource_claims import CLAIMS
 from apiserver.controllers.taint_eviction import NO_EXECUTE, PODS, PodEviction
 from apiserver.errors import ignoring
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.placement import claim_names, is_reserved_for, rule_selects, toleration_matches, uses_claims
+from apiserver.objects.placement import (
+    claim_devices,
+    claim_names,
+    is_reserved_for,
+    rule_selects,
+    toleration_matches,
+    uses_claims,
+)
 
 SLICES = "resource.k8s.io/v1/resourceslices"
 RULES = "resource.k8s.io/v1/devicetaintrules"
@@ -41,7 +48,7 @@ class DeviceTaintEvictionController(PodEviction):
         self._slices = context.informers.informer(SLICES)
         self._rules = context.informers.informer(RULES)
         self._evicted: Counter[str] = Counter()  # pods by the uid of the rule
-        self._claims.store.add_index(_POOL, lambda claim: {_pool(device) for device in _allocated(claim)})
+        self._claims.store.add_index(_POOL, lambda claim: {_pool(device) for device in claim_devices(claim)})
         self._slices.store.add_index(_POOL, lambda found: (_pool_of(found),))
         self._pods.add_handler(on_add=self._pod_seen, on_update=self._pod_updated)
         self._claims.add_handler(
@@ -131,7 +138,7 @@ class DeviceTaintEvictionController(PodEviction):
             claim = self._claims.get(name, pod["metadata"]["namespace"])
             if claim is None or not is_reserved_for(claim, pod):
                 continue
-            for device in _allocated(claim):
+            for device in claim_devices(claim):
                 for taint, rule in self._taints(device, rules):
                     stay_s = _tolerated_s(device.get("tolerations") or (), taint)
                     if stay_s is not None:
@@ -221,19 +228,13 @@ class DeviceTaintEvictionController(PodEviction):
             for pool, spec in pools.items()
             for device in self._published(pool)
         )
-        allocated = chain.from_iterable(map(_allocated, self._claims.list()))
+        allocated = chain.from_iterable(map(claim_devices, self._claims.list()))
         return published, sum(rule_selects(rule, each["driver"], each["pool"], each["device"]) for each in allocated)
-
-
-def _allocated(claim: Object) -> Objects:
-    """The devices of a claim: entries of `status.allocation.devices.results`."""
-    allocation = (claim.get("status") or {}).get("allocation") or {}
-    return (allocation.get("devices") or {}).get("results") or []
 
 
 def _users(claim: Object) -> Iterator[str]:
     """The keys of the pods that an allocated claim is reserved for."""
-    if _allocated(claim):
+    if claim_devices(claim):
         for user in claim["status"].get("reservedFor") or ():
             if user["resource"] == PODS and not user.get("apiGroup"):
                 yield f"{claim['metadata']['namespace']}/{user['name']}"

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from apiserver.client import Client, Object, key_of
 from apiserver.errors import StatusError
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement import CLAIM_PROTECTION, is_reserved_for, reservation
+from apiserver.objects.placement import CLAIM_PROTECTION, claim_devices, is_reserved_for, reservation
 from apiserver.scheduler.device_claims import CLAIMS, allocation_of
 from apiserver.scheduler.pod_info import PodInfo
 from kvcluster.timing.clock import Clock
@@ -120,7 +120,7 @@ def _with_finalizers(claim: Object, finalizers: list[str]) -> Object:
 def binding_problem(claim: Object) -> str | None:
     """What has failed while drivers prepared the devices of an allocated claim; "" if all are ready, None if some are not yet."""
     devices = {_device_id(each): each for each in (claim.get("status") or {}).get("devices") or ()}
-    for result in ((allocation_of(claim) or {}).get("devices") or {}).get("results") or ():
+    for result in claim_devices(claim):
         wanted = result.get("bindingConditions")
         if not wanted:
             continue

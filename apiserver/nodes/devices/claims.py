@@ -21,9 +21,9 @@ from typing import Any, NamedTuple, TypeVar
 from apiserver.client import Client, Object, resource_name
 from apiserver.nodes.devices.drivers import Driver, Drivers
 from apiserver.nodes.devices.sockets import DriverError
-from apiserver.nodes.reports import ClaimRefusedError, claim_devices, read_claims
+from apiserver.nodes.reports import ClaimRefusedError, read_claims
 from apiserver.nodes.runtimes import read_beneath
-from apiserver.objects.placement import extended_resource_claim, pod_claims
+from apiserver.objects.placement import claim_devices, extended_resource_claim, pod_claims
 from kvcluster import pb
 from kvcluster.process.private_folder import write_private_file
 

@@ -9,7 +9,7 @@ restarts         what follows the end of a container, and after which delay
 resizing         the conditions and events of resizes
 """
 
-from apiserver.nodes.reports.device_claims import ClaimRefusedError, claim_devices, claim_statuses, read_claims
+from apiserver.nodes.reports.device_claims import ClaimRefusedError, claim_statuses, read_claims
 from apiserver.nodes.reports.log_query import LogQuery, RefusedError, read_log_query, refuse_waiting
 from apiserver.nodes.reports.node_conditions import KUBELET_VERSION, build_node_conditions
 from apiserver.nodes.reports.pod_conditions import (

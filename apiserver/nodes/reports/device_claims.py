@@ -57,12 +57,6 @@ def _refuse_claim(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
     return ""
 
 
-def claim_devices(claim: Object) -> list[Object]:
-    """The allocated devices, as in status.allocation.devices.results."""
-    allocation = (claim.get("status") or {}).get("allocation") or {}
-    return (allocation.get("devices") or {}).get("results") or []
-
-
 def claim_statuses(container: Object, find: Callable[[str, str], Iterable[Object]]) -> list[Object]:
     """The entries of a container's allocatedResourcesStatus for its claims.
 

@@ -20,9 +20,9 @@ from apiserver.client import (
     resource_name,
 )
 from apiserver.errors import StatusError
-from apiserver.nodes.reports import claim_devices
 from apiserver.nodes.simulated.devices import Key
 from apiserver.objects.meta import format_time
+from apiserver.objects.placement import claim_devices
 from kvcluster.process.tasks import Tasks, end_tasks
 
 log = logging.getLogger(__name__)

@@ -23,10 +23,11 @@ from apiserver.nodes.pods import (
     find_claimed,
     mount_failure,
 )
-from apiserver.nodes.reports import ClaimRefusedError, claim_devices, claim_statuses, read_claims
+from apiserver.nodes.reports import ClaimRefusedError, claim_statuses, read_claims
 from apiserver.nodes.runtimes import RuntimeFailure
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode
+from apiserver.objects.placement import claim_devices
 
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 OWN_TOKEN = "kube-api-access-"

@@ -55,6 +55,7 @@ from apiserver.objects.placement.resource_claims import (
     EXTENDED_RESOURCE_CLAIM,
     POD_CLAIM_NAME,
     PodClaim,
+    claim_devices,
     claim_names,
     extended_resource_claim,
     is_made_for,

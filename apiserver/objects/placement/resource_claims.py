@@ -65,6 +65,12 @@ def claim_names(pod: Object) -> list[str]:
     return [name for name in names if name]
 
 
+def claim_devices(claim: Object) -> list[Object]:
+    """The allocated devices, as in `status.allocation.devices.results`."""
+    allocation = (claim.get("status") or {}).get("allocation") or {}
+    return (allocation.get("devices") or {}).get("results") or []
+
+
 def is_made_for(claim: Object, pod: Object) -> bool:
     """Whether the pod is the controller of the claim."""
     references = claim["metadata"].get("ownerReferences") or ()

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from apiserver.objects.meta import Object
+from apiserver.objects.placement import claim_devices
 from apiserver.scheduler.devices.capacity import billionths
 from apiserver.scheduler.devices.pools import PoolId
 
@@ -54,8 +55,7 @@ class DevicesInUse:
     def add(self, claim: Object) -> None:
         """Replaces what was known about the claim. A claim without `status.allocation` uses nothing, nor does admin access."""
         uid = claim["metadata"]["uid"]
-        allocation = (claim.get("status") or {}).get("allocation") or {}
-        results = (allocation.get("devices") or {}).get("results") or []
+        results = claim_devices(claim)
         if self._claims.get(uid, []) == results:
             return
         self.remove(uid)

@@ -16,6 +16,7 @@ from collections.abc import Callable
 
 from apiserver.errors import Cause, StatusError, invalid
 from apiserver.objects.meta import Object, forbidden
+from apiserver.objects.placement import claim_devices
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
 from apiserver.server.auth import AuthorizationRequest, Decision, find_service_account, is_superuser, refusal
 
@@ -120,10 +121,8 @@ async def _check_requests(attributes: Attributes) -> None:
 
 async def _check_results(attributes: Attributes) -> None:
     """An allocation does not change, so only new ones are checked."""
-    allocation = (attributes.obj.get("status") or {}).get("allocation")
-    if allocation and not ((attributes.old or {}).get("status") or {}).get("allocation"):
-        results = (allocation.get("devices") or {}).get("results") or []
-        await _check_admin_access(attributes, results, "status.allocation.devices.results")
+    if not ((attributes.old or {}).get("status") or {}).get("allocation"):
+        await _check_admin_access(attributes, claim_devices(attributes.obj), "status.allocation.devices.results")
 
 
 async def _check_admin_access(attributes: Attributes, items: list[Object], path: str) -> None:

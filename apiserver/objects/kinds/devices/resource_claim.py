@@ -45,6 +45,7 @@ from apiserver.objects.kinds.selectors import node_selector
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, part, table_of
 from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_cidr, too_long
+from apiserver.objects.placement import claim_devices
 
 MAX_RESERVATIONS = 256
 MAX_RESULTS = 32
@@ -60,14 +61,8 @@ _ANY_UID = re.compile(r"(urn:uuid:)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0
 
 def _default(claim: Object) -> None:
     default_claim(claim.setdefault("spec", {}))
-    for result in _results(claim):
+    for result in claim_devices(claim):
         default_tolerations(result)
-
-
-def _results(claim: Object) -> list[Object]:
-    """The allocated devices."""
-    allocation = part(claim, "status").get("allocation") or {}
-    return part(allocation, "devices").get("results") or []
 
 
 def device_id(device: Object) -> str:
@@ -81,7 +76,7 @@ def _prepare_status_update(claim: Object, old: Object) -> None:
     replace_only_status(claim, old)
     status = part(claim, "status")
     if status.get("devices"):
-        freed = set(map(device_id, _results(old))).difference(map(device_id, _results(claim)))
+        freed = set(map(device_id, claim_devices(old))).difference(map(device_id, claim_devices(claim)))
         status["devices"] = [device for device in status["devices"] if device_id(device) not in freed]
         if not status["devices"]:
             del status["devices"]
@@ -95,7 +90,7 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     allocation, reserved = status.get("allocation"), status.get("reservedFor") or []
     path = "status.reservedFor"
     causes = bounded(reserved, path, MAX_RESERVATIONS, _user, lambda user: user.get("uid", ""))
-    allocated = set(map(device_id, _results(claim)))
+    allocated = set(map(device_id, claim_devices(claim)))
     devices = status.get("devices")
     causes += each(devices, "status.devices", lambda device, where: _device_status(device, where, allocated))
     causes += all_different(map(device_id, devices or ()), "status.devices")

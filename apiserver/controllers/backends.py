@@ -45,10 +45,6 @@ def has_selector(service: Object) -> bool:
     return bool(spec.get("selector")) and spec.get("type") != "ExternalName"
 
 
-def is_headless(service: Object) -> bool:
-    return (service.get("spec") or {}).get("clusterIP") == "None"
-
-
 def address_family(service: Object) -> str:
     """ "IPv4" or "IPv6": the first family of the Service."""
     families: list[str] = service["spec"].get("ipFamilies") or ["IPv4"]

@@ -20,7 +20,6 @@ from apiserver.controllers.backends import (
     annotate,
     find_backends,
     has_selector,
-    is_headless,
     services_of,
 )
 from apiserver.controllers.controller import Context, Controller, delete_object
@@ -30,6 +29,7 @@ from apiserver.controllers.pods import gather_s, watch_members
 from apiserver.controllers.rollout import template_hash
 from apiserver.controllers.zone_hints import ZONE, ZoneHints, wants_zone_hints
 from apiserver.errors import StatusError
+from apiserver.objects.placement import is_headless
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
 SERVICE_NAME = "kubernetes.io/service-name"
@@ -105,7 +105,7 @@ class EndpointSliceController(Controller):
     def _build_one(self, service: Object, ports: tuple[BackendPort, ...], backends: list[Backend]) -> Object:
         metadata = service["metadata"]
         labels = {**(metadata.get("labels") or {}), SERVICE_NAME: metadata["name"], MANAGED_BY: MANAGER}
-        if is_headless(service):
+        if is_headless(service["spec"]):
             labels[HEADLESS] = ""
         return {
             "apiVersion": "discovery.k8s.io/v1",

@@ -18,13 +18,13 @@ from apiserver.controllers.backends import (
     annotate,
     find_backends,
     has_selector,
-    is_headless,
 )
 from apiserver.controllers.controller import Context, Controller, delete_object
 from apiserver.controllers.endpoint_slice import HEADLESS, build_port, watch_pods
 from apiserver.controllers.pod_control import ignoring_termination
 from apiserver.controllers.pods import without_zeros
 from apiserver.errors import ignoring
+from apiserver.objects.placement import is_headless
 
 ENDPOINTS = "endpoints"
 MANAGED_BY = "endpoints.kubernetes.io/managed-by"
@@ -82,7 +82,7 @@ class EndpointsController(Controller):
 def _build(service: Object, backends: list[Backend]) -> Object:
     metadata = service["metadata"]
     labels = {**(metadata.get("labels") or {}), MANAGED_BY: MANAGER}
-    if is_headless(service):
+    if is_headless(service["spec"]):
         labels[HEADLESS] = ""
     shown = [backend for backend in backends if backend.ready or not backend.terminating]
     if service["spec"].get("ports"):

@@ -17,9 +17,10 @@ from apiserver.client import Object, controller_of, is_finished, is_ready
 from apiserver.diagnosis.authors import find_author, name_author
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.differences import differences, is_removal
-from apiserver.diagnosis.readiness import SERVICE_NAME, is_endpoint_ready, name_of
+from apiserver.diagnosis.readiness import SERVICE_NAME, name_of
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field
+from apiserver.objects.placement import is_endpoint_ready
 
 NODE_CONTROLLER = "Node controller"
 SERVER_FIELDS = ("apiVersion", "kind", "metadata", "status")

@@ -68,11 +68,6 @@ def find_state(kind: str, obj: Object) -> str:
     return _count_pods(kind, spec, status) if kind in SCALED else ""
 
 
-def is_endpoint_ready(endpoint: Object) -> bool:
-    """Whether it gets connections. An unknown state counts as ready."""
-    return (endpoint.get("conditions") or {}).get("ready") is not False
-
-
 def rate_pod(pod: Object) -> str:
     """What its status means: "ready", "done", "ending", "waiting" or "problem"."""
     if is_deleting(pod):

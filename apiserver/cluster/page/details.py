@@ -20,10 +20,11 @@ from apiserver.cluster.page.scene import WATCHED, find_devices, read_columns
 from apiserver.diagnosis.history import ask_history
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.progress import explain
-from apiserver.diagnosis.readiness import SERVICE_NAME, is_endpoint_ready
+from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.errors import ignoring
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
+from apiserver.objects.placement import is_endpoint_ready
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")
 """Columns that say nothing new here."""

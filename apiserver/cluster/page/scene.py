@@ -17,11 +17,11 @@ from apiserver.client import (
 )
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS
-from apiserver.diagnosis.readiness import SERVICE_NAME, find_state, is_endpoint_ready, rate_pod
+from apiserver.diagnosis.readiness import SERVICE_NAME, find_state, rate_pod
 from apiserver.objects.kinds import catalog
 from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.kinds.core.pod_row import summarize_pod
-from apiserver.objects.placement import count_resources, pod_requests
+from apiserver.objects.placement import count_resources, is_endpoint_ready, pod_requests
 
 WATCHED = {
     **RESOURCES,

@@ -24,7 +24,8 @@ import dns.reversename
 import dns.rrset
 
 from apiserver.client import Informer, Object, key_of
-from apiserver.nodes.proxy.service_ports import is_endpoint_ready, service_key_of
+from apiserver.nodes.proxy.service_ports import service_key_of
+from apiserver.objects.placement import is_endpoint_ready, is_headless
 
 TTL_S = 5
 """Short, because endpoints come and go. CoreDNS has the same."""
@@ -113,14 +114,13 @@ class ClusterNames:
         if spec.get("type") == "ExternalName":
             return [] if inner else [("CNAME", spec["externalName"].rstrip(".") + ".")]
         endpoints = [*self._endpoints(service)]
-        is_headless = spec.get("clusterIP") == "None"
         match inner:
             case []:
-                addresses = [address for _, address, _ in endpoints] if is_headless else [spec["clusterIP"]]
+                addresses = [address for _, address, _ in endpoints] if is_headless(spec) else [spec["clusterIP"]]
                 return [("A", address) for address in dict.fromkeys(addresses)] or None
             case [port, protocol] if port[:1] == protocol[:1] == "_":
                 wanted = port[1:], protocol[1:]
-                if is_headless:
+                if is_headless(spec):
                     targets = [(ports[wanted], f"{host}.{name}") for host, _, ports in endpoints if wanted in ports]
                 else:
                     named = [(_port_key(port), port["port"]) for port in spec.get("ports") or () if port.get("name")]
@@ -147,7 +147,7 @@ class ClusterNames:
         names = [self._name_of(service) for service in self._services.store.by_index(BY_ADDRESS, address)]
         for found in self._slices.store.by_index(BY_ADDRESS, address):
             service = self._services.store.find(service_key_of(found))
-            if service is not None and service["spec"].get("clusterIP") == "None":
+            if service is not None and is_headless(service["spec"]):
                 hosts = [host for host, known, _ in self._endpoints(service) if known == address]
                 names += [f"{host}.{self._name_of(service)}" for host in hosts]
         return [("PTR", name) for name in dict.fromkeys(names)]

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object, key_of
+from apiserver.objects.placement import is_endpoint_ready
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
 SERVICE_NAME = "kubernetes.io/service-name"
@@ -82,11 +83,6 @@ def choose_endpoints(slices: Iterable[Object], port_name: str, protocol: str) ->
             elif conditions.get("serving") and conditions.get("terminating"):
                 ending |= found
     return tuple(sorted(ready or ending))
-
-
-def is_endpoint_ready(endpoint: Object) -> bool:
-    """An unknown state counts as ready."""
-    return (endpoint.get("conditions") or {}).get("ready") is not False
 
 
 def service_key_of(endpoint_slice: Object) -> str:

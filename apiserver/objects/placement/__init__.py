@@ -9,6 +9,7 @@ references        the Secrets, ConfigMaps and claims that a pod uses
 volumes           persistent volumes and claims for them
 resource_claims   the claims for devices that a pod uses
 devices           CEL selectors and taints of devices
+services          where the connections to a Service go
 quotas            how much of a ResourceQuota an object uses
 
 They expect valid objects; the rules that make them valid are in objects/kinds.
@@ -78,6 +79,7 @@ from apiserver.objects.placement.resources import (
     qos_class,
     sum_amounts,
 )
+from apiserver.objects.placement.services import HEADLESS, is_endpoint_ready, is_headless
 from apiserver.objects.placement.volumes import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,

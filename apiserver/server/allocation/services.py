@@ -22,7 +22,6 @@ from typing import Any, NamedTuple
 from apiserver.errors import StatusError, invalid
 from apiserver.objects.kinds.core.service_update import (
     EXTERNAL_NAME,
-    HEADLESS,
     NODE_PORT,
     addresses_of,
     has_node_ports,
@@ -30,6 +29,7 @@ from apiserver.objects.kinds.core.service_update import (
 )
 from apiserver.objects.meta import Object
 from apiserver.objects.meta import invalid as invalid_value
+from apiserver.objects.placement import HEADLESS
 from apiserver.server.allocation.cluster_addresses import (
     AddressTakenError,
     ClusterAddresses,

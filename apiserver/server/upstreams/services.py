@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from apiserver.errors import not_found, service_unavailable
 from apiserver.objects.meta import Object
+from apiserver.objects.placement import is_endpoint_ready
 
 SERVICE_LABEL = "kubernetes.io/service-name"
 
@@ -120,5 +121,5 @@ def _ready(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]
     for each in slices:
         number = next((port["port"] for port in each.get("ports") or () if port.get("name", "") == port_name), None)
         for endpoint in each.get("endpoints") or ():
-            if number and (endpoint.get("conditions") or {}).get("ready") is not False:
+            if number and is_endpoint_ready(endpoint):
                 yield endpoint, number

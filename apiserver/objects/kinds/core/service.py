@@ -11,10 +11,8 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.core.service_update import (
     CLUSTER_IP,
     EXTERNAL_NAME,
-    HEADLESS,
     LOAD_BALANCER,
     NODE_PORT,
-    is_headless,
     is_reached_from_outside,
     mirror_address,
     needs_health_port,
@@ -45,6 +43,7 @@ from apiserver.objects.meta import (
     not_supported,
     parse_ip,
 )
+from apiserver.objects.placement import HEADLESS, is_headless
 
 FAMILIES = ("IPv4", "IPv6")
 

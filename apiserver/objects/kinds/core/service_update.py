@@ -11,14 +11,9 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import Object, invalid
+from apiserver.objects.placement import is_headless
 
 CLUSTER_IP, NODE_PORT, LOAD_BALANCER, EXTERNAL_NAME = "ClusterIP", "NodePort", "LoadBalancer", "ExternalName"
-HEADLESS = "None"
-
-
-def is_headless(spec: Object) -> bool:
-    """Whether the service has no address of its own: DNS returns those of its pods."""
-    return (spec.get("clusterIPs") or [spec.get("clusterIP")])[0] == HEADLESS
 
 
 def has_node_ports(spec: Object) -> bool:

@@ -27,7 +27,7 @@ from apiserver.controllers.deployment_status import (
     set_verdict,
 )
 from apiserver.controllers.ownership import claim, controller_reference, index_orphans, owner_of, selector_matches
-from apiserver.controllers.pods import oldest_first
+from apiserver.controllers.pods import annotation_int, oldest_first
 from apiserver.controllers.rollout import (
     DESIRED_REPLICAS,
     MAX_REPLICAS,
@@ -35,7 +35,6 @@ from apiserver.controllers.rollout import (
     REVISION_HISTORY,
     TEMPLATE_HASH,
     Resize,
-    annotation_int,
     desired,
     expired_history,
     is_recreate,

@@ -62,6 +62,14 @@ def without_zeros(fields: Object) -> Object:
     return {name: value for name, value in fields.items() if value}
 
 
+def annotation_int(obj: Object, name: str) -> int:
+    """0 if the annotation is missing or not a number, as in Kubernetes."""
+    try:
+        return int((obj["metadata"].get("annotations") or {}).get(name, 0))
+    except ValueError:
+        return 0
+
+
 def oldest_first(objects: Objects) -> Objects:
     """The objects by the time of their creation, and then by name."""
     return sorted(objects, key=lambda obj: (obj["metadata"].get("creationTimestamp") or "", obj["metadata"]["name"]))
@@ -158,7 +166,7 @@ def rank_for_deletion(pods: Objects, *, of_job: bool = False) -> Objects:
             bool(node),
             _PHASE_RANK.get(status.get("phase") or "Pending", 2),
             is_ready(pod),
-            0 if of_job else _deletion_cost(pod),
+            0 if of_job else annotation_int(pod, DELETION_COST),
             0 if of_job or not node else -pods_per_node[node],
             -ready_since_s(pod),
             -sum(container.get("restartCount", 0) for container in status.get("containerStatuses") or ()),
@@ -175,10 +183,3 @@ def next_available_s(pods: Objects, min_ready_s: float, now_s: float) -> float |
         return None
     waits = [ready_since_s(pod) + min_ready_s - now_s for pod in pods if is_ready(pod)]
     return min((wait_s for wait_s in waits if wait_s > 0), default=None)
-
-
-def _deletion_cost(pod: Object) -> int:
-    try:
-        return int((pod["metadata"].get("annotations") or {}).get(DELETION_COST, 0))
-    except ValueError:
-        return 0  # an invalid cost counts as none, as in Kubernetes

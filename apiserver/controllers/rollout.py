@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from apiserver.client import Object, Objects, is_deleting
-from apiserver.controllers.pods import oldest_first
+from apiserver.controllers.pods import annotation_int, oldest_first
 from apiserver.objects.meta import NAME_ALPHABET, deep_copy
 
 TEMPLATE_HASH = "pod-template-hash"
@@ -79,14 +79,6 @@ def available(replica_set: Object) -> int:
 def is_recreate(deployment: Object) -> bool:
     """Whether all old pods are deleted before new ones are created (strategy Recreate)."""
     return (deployment["spec"].get("strategy") or {}).get("type") == "Recreate"
-
-
-def annotation_int(obj: Object, name: str) -> int:
-    """0 if the annotation is missing or not a number."""
-    try:
-        return int((obj["metadata"].get("annotations") or {}).get(name, 0))
-    except ValueError:
-        return 0
 
 
 def resolve_limits(deployment: Object) -> tuple[int, int]:

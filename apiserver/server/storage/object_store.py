@@ -37,6 +37,7 @@ from kvcluster.errors import (
     RequestTimeoutError,
     StoppedError,
 )
+from kvcluster.timing.clock import back_off_s
 
 T = TypeVar("T")
 
@@ -269,10 +270,10 @@ async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
 async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception) -> T:
     loop = asyncio.get_running_loop()
     ends = loop.time() + RETRY_FOR_S
-    pause, last = MIN_PAUSE_S, first
+    failures, last = 0, first
     while loop.time() < ends:
-        await asyncio.sleep(pause)
-        pause = min(2 * pause, MAX_PAUSE_S)
+        failures += 1
+        await asyncio.sleep(back_off_s(failures, MIN_PAUSE_S, MAX_PAUSE_S))
         try:
             return await attempt()
         except UNCERTAIN_ERRORS as error:

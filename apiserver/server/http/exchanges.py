@@ -26,14 +26,13 @@ from apiserver.errors import StatusError, bad_request, timeout
 from apiserver.server.http.parsing import Line, Uploads, Url, read_headers, read_url
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
-from apiserver.server.http.responses import BodyStream, Response, status_response, warning_values
+from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
 from apiserver.server.http.time_limits import TimeLimit
 from apiserver.server.storage import Lines
 
 LINGER_S = 10.0
 LINGER_BYTES = 4 * 1024 * 1024
 """How long, and how much of, a refused body is still read and dropped."""
-WATCH_BUFFER_BYTES = 4 * 1024 * 1024
 PIECE_BYTES = 1024 * 1024
 """A longer body is written in pieces of this size."""
 GZIP_BYTES = 128 * 1024

@@ -17,14 +17,12 @@ from aiohttp import web
 
 from apiserver.errors import StatusError
 from apiserver.protocols.web_sockets import WebSocket, upgrade_to_socket
-from apiserver.server.http.responses import Response
+from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response
 from apiserver.server.storage import Lines
 
 LOG_TYPE = "text/plain"
 LOG_PROTOCOLS = ("", "binary.k8s.io", "base64.binary.k8s.io")
 PIECE_BYTES = 32 * 1024
-MAX_WAITING_BYTES = 4 * 1024 * 1024
-"""The connection is closed when more than this waits for the client."""
 
 
 async def send_messages(incoming: web.BaseRequest, response: Response, offered: str) -> web.StreamResponse:
@@ -102,7 +100,7 @@ class _Messages:
                 start = end
 
     def deliver(self, lines: Lines) -> bool:
-        if self._socket.waiting_bytes > MAX_WAITING_BYTES:
+        if self._socket.waiting_bytes > WATCH_BUFFER_BYTES:
             return False
         for message in self._split(lines.data):
             self._socket.write_now(message, is_text=self._is_text)

@@ -60,6 +60,8 @@ from kvcluster.errors import EtcdError, KvClusterError
 
 log = logging.getLogger(__name__)
 
+WATCH_BUFFER_BYTES = 4 * 1024 * 1024
+"""The connection of a watch or a log is closed when more than this waits for its client."""
 YAML_FACTOR = 8
 """How much longer it takes to encode an object in YAML than in JSON."""
 ENCODE_AT_ONCE = 200

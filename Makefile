@@ -87,8 +87,9 @@ bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, a
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth_apiserver
 
-bench-scale: $(TEST_STAMP)  ## Measure up to 5,000 nodes and 50,000 pods: CPU time and memory
-	$(BIN)/python -m benchmarks.scale --name scale $(ARGS)
+bench-scale: $(TEST_STAMP)  ## Measure 5,000 nodes, 50,000 pods, requests and tests, beside an older commit (BEFORE=ef363ddd)
+	@$(BIN)/python tools/programs kube-apiserver kube-controller-manager kube-scheduler || true  # some rows need them
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.targets $(or $(BEFORE),ef363ddd)
 
 bench-tests: $(TEST_STAMP)  ## Measure what a test pays for a cluster: start, reset, a pod
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.testing

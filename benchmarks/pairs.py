@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 from benchmarks.servers import Server
 from kvcluster.load import Plan, run_plan
 
-RESULTS = Path(__file__).parent / "results"
+README = Path(__file__).parent / "README.md"
+RESULTS = README.with_name("results")
 
 
 class Figures(NamedTuple):
@@ -95,6 +96,20 @@ def write(name: str, summary: dict[str, Any]) -> None:
     """Writes results/<name>.json."""
     RESULTS.mkdir(exist_ok=True)
     (RESULTS / f"{name}.json").write_text(json.dumps(summary, indent=2) + "\n")
+
+
+def write_table(name: str, table: str) -> None:
+    """Replaces a part of README.md, which begins with the line `<!-- NAME: begin -->`."""
+    begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
+    text = README.read_text()
+    README.write_text(f"{text.split(begin)[0]}{begin}\n{table}\n{end}{text.split(end)[1]}")
+
+
+def verdict(value: float, target: float, *, at_most: bool = False) -> str:
+    """Such as "≥ 2 ✓"; "" without a target."""
+    if not target:
+        return ""
+    return f"{'≤' if at_most else '≥'} {target:g} {'✓' if (value <= target if at_most else value >= target) else '✗'}"
 
 
 def summarize(

@@ -16,10 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks import apiserver, embedded, go_client, isolation, list_pods, memory, restart, startup, testing, works
-from benchmarks.pairs import RESULTS
-
-README = Path(__file__).parent / "README.md"
-BEGIN, END = "<!-- table: begin -->", "<!-- table: end -->"
+from benchmarks.pairs import RESULTS, verdict, write_table
 
 
 def _processor() -> str:
@@ -34,12 +31,6 @@ def _processor() -> str:
 def _load(name: str) -> dict[str, Any] | None:
     path = RESULTS / f"{name}.json"
     return json.loads(path.read_text()) if path.exists() else None
-
-
-def _verdict(ratio: float, target: float, *, at_most: bool = False) -> str:
-    if not target:
-        return ""
-    return f"{'≤' if at_most else '≥'} {target:g} {'✓' if (ratio <= target if at_most else ratio >= target) else '✗'}"
 
 
 def build_table() -> str:
@@ -57,9 +48,9 @@ def build_table() -> str:
             ours, etcd = result["ours"], result["etcd"]
             lines.append(
                 f"| {result['title']} | {ours['throughput']:,.0f} | {etcd['throughput']:,.0f} "
-                f"| **{result['ratio']:.2f}** | {_verdict(result['ratio'], result['target'])} "
+                f"| **{result['ratio']:.2f}** | {verdict(result['ratio'], result['target'])} "
                 f"| {', '.join(f'{ratio:.2f}' for ratio in result['ratios'])} "
-                f"| {result['cpu_ratio']:.2f} | {_verdict(result['cpu_ratio'], result['cpu_target'], at_most=True)} "
+                f"| {result['cpu_ratio']:.2f} | {verdict(result['cpu_ratio'], result['cpu_target'], at_most=True)} "
                 f"| {ours['p99_ms']:.1f} / {etcd['p99_ms']:.1f} |"
             )
     lines += ["", "| other targets | ours | etcd | ratio | target |", "|---|---|---|---|---|"]
@@ -71,13 +62,13 @@ def build_table() -> str:
         if result := _load(name):
             lines.append(
                 f"| {result['title']} | {result['ours']:,} {unit} | {result['etcd']:,} {unit} "
-                f"| **{result['ratio']:.2f}** | {_verdict(result['ratio'], result['target'], at_most=True)} |"
+                f"| **{result['ratio']:.2f}** | {verdict(result['ratio'], result['target'], at_most=True)} |"
             )
     if result := _load("isolation"):
         stalled, alone = result["p99_ms"]
         lines.append(
             f"| {result['title']} | {stalled} ms | without them: {alone} ms | **{result['ratio']:.2f}** "
-            f"| {_verdict(result['ratio'], result['target'], at_most=True)} |"
+            f"| {verdict(result['ratio'], result['target'], at_most=True)} |"
         )
     lines += embedded.table_rows(_load("embedded"))
     lines += ["", *apiserver.table_rows(_load("apiserver"))]
@@ -105,9 +96,7 @@ def main(pairs: int = 3) -> int:
         except Exception:
             traceback.print_exc()
             failed.append(name)
-        text = README.read_text()
-        before, after = text.split(BEGIN)[0], text.split(END)[1]
-        README.write_text(f"{before}{BEGIN}\n{build_table()}\n{END}{after}")
+        write_table("table", build_table())
     if failed:
         print(f"failed: {', '.join(failed)}", file=sys.stderr)
     return 1 if failed else 0

@@ -14,21 +14,20 @@ cluster needs when it is idle is subtracted from the CPU time of pods, because i
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
 import sys
 import time
 from argparse import ArgumentParser
-from collections.abc import Awaitable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from apiserver.client import Client, is_ready
 from apiserver.cluster.waiting import follow, wait_for
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.memory_up import NAMESPACE, build_deployment
-from benchmarks.pairs import write
 from benchmarks.servers import stop
+from kvcluster.process.tasks import end_tasks
 
 PODS_OF_A_DEPLOYMENT = 2_000
 SCALED = 5_000
@@ -57,21 +56,26 @@ def is_usable(node: dict[str, Any]) -> bool:
     return is_ready(node) and not node["spec"].get("taints")
 
 
-class Report:
-    """Prints each result at once, and keeps it for the file of results."""
+class Report(dict[str, float]):
+    """Prints each result at once, and keeps it by the name of its work. version: what is measured, if there are several."""
 
-    def __init__(self) -> None:
-        self.rows: dict[str, float] = {}
+    def __init__(self, version: str = "") -> None:
+        super().__init__()
+        self._version = version
 
     def add(self, work: str, value: float, unit: str) -> None:
-        self.rows[f"{work}, {unit}"] = round(value, 3)
-        print(f"| {work:58} | {value:8,.{0 if value >= 100 else 2}f} {unit:12} |", flush=True)
+        self[work] = round(value, 3)
+        print(f"{self._version:10}{work:50} {value:8,.{0 if value >= 100 else 2}f} {unit}", flush=True)
 
 
 class Pods:
-    """Changes Deployments, and reports the CPU time of each pod until the wanted number runs."""
+    """Changes Deployments, and reports the CPU time of each pod until the wanted number runs.
 
-    def __init__(self, client: Client, plane: ControlPlane, report: Report) -> None:
+    together: each change waits for those of other clusters that are measured at the same time.
+    """
+
+    def __init__(self, client: Client, plane: ControlPlane, report: Report, together: asyncio.Barrier) -> None:
+        self._together = together
         self._client = client
         self._plane = plane
         self._report = report
@@ -85,6 +89,13 @@ class Pods:
         async for running in follow(self._client, "pods", NAMESPACE, field_selector="status.phase=Running"):
             self._running = len(running)
             self._changed.set()
+
+    async def measure_idle(self, nodes: int) -> None:
+        await asyncio.sleep(SETTLE_S)
+        busy_s = self._plane.cpu_s()
+        await asyncio.sleep(IDLE_S)
+        self.idle_share = (self._plane.cpu_s() - busy_s) / IDLE_S
+        self._report.add(f"{nodes:,} idle nodes", self.idle_share * 100, "% of a core")
 
     async def _until(self, count: int) -> None:
         while self._running != count:
@@ -100,6 +111,7 @@ class Pods:
                 return
 
     async def _measure(self, work: str, change: Awaitable[object], count: int) -> None:
+        await self._together.wait()
         changed, busy_s, began_s = abs(count - self._running), self._plane.cpu_s(), time.monotonic()
         await change
         await self._until(count)
@@ -122,6 +134,7 @@ class Pods:
             await self._measure(work, patch, count)
         await self._client.delete(DEPLOYMENTS, "app-0", NAMESPACE)
         await self._until(0)
+        await self._until_quiet()
 
     async def fill(self, pods: int) -> None:
         """Creates Deployments, a few at a time, so that the report shows whether later pods cost more."""
@@ -133,35 +146,32 @@ class Pods:
         self._report.add(f"memory with {pods:,} pods", self._plane.memory_mb(), "MB")
 
 
-async def measure(plane: ControlPlane, client: Client, nodes: int, options: Any, report: Report) -> None:
+@asynccontextmanager
+async def following(
+    plane: ControlPlane, report: Report, together: asyncio.Barrier | None = None
+) -> AsyncIterator[Pods]:
+    async with plane.connect() as client:
+        pods = Pods(client, plane, report, together or asyncio.Barrier(1))
+        task = asyncio.create_task(pods.follow())
+        try:
+            yield pods
+        finally:
+            await end_tasks([task])
+
+
+async def measure(plane: ControlPlane, nodes: int, options: Any, report: Report) -> None:
     if options.kubernetes:
-        await wait_for(client, "nodes", lambda found: len(found) >= nodes and all(map(is_usable, found)))
+        async with plane.connect() as client:
+            await wait_for(client, "nodes", lambda found: len(found) >= nodes and all(map(is_usable, found)))
     report.add(f"{nodes:,} nodes ready", plane.cpu_s(), "s of CPU")
     if not options.pods:
         return
-    pods = Pods(client, plane, report)
-    following = asyncio.create_task(pods.follow())
-    await asyncio.sleep(SETTLE_S)
-    busy_s = plane.cpu_s()
-    await asyncio.sleep(IDLE_S)
-    pods.idle_share = (plane.cpu_s() - busy_s) / IDLE_S
-    report.add(f"{nodes:,} idle nodes", pods.idle_share * 100, "% of a core")
-    if nodes == options.nodes[0]:
-        await pods.scale(min(SCALED, options.pods))
-    if nodes == options.nodes[-1]:
-        await pods.fill(options.pods)
-    following.cancel()
-
-
-async def measure_all(options: Any) -> None:
-    report = Report()
-    for nodes in options.nodes:
-        opened = kubernetes_with(nodes) if options.kubernetes else up(nodes, *options.flags, python=options.python)
-        with opened as plane:
-            async with plane.connect() as client:
-                await measure(plane, client, nodes, options, report)
-    if options.name:
-        write(options.name, {"work": "scale", "processors": os.cpu_count(), **report.rows})
+    async with following(plane, report) as pods:
+        await pods.measure_idle(nodes)
+        if nodes == options.nodes[0]:
+            await pods.scale(min(SCALED, options.pods))
+        if nodes == options.nodes[-1]:
+            await pods.fill(options.pods)
 
 
 def main() -> None:
@@ -171,9 +181,11 @@ def main() -> None:
     parser.add_argument("--python", default=sys.executable, help="an interpreter with the version to measure")
     parser.add_argument("--flags", nargs="*", default=[], help="of `apiserver up`, such as --flags=--processes")
     parser.add_argument("--kubernetes", action="store_true", help="measure Kubernetes' own control plane")
-    parser.add_argument("--name", default="", help="writes results/NAME.json")
     options = parser.parse_args()
-    asyncio.run(measure_all(options))
+    for nodes in options.nodes:
+        opened = kubernetes_with(nodes) if options.kubernetes else up(nodes, *options.flags, python=options.python)
+        with opened as plane:
+            asyncio.run(measure(plane, nodes, options, Report()))
 
 
 if __name__ == "__main__":

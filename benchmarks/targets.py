@@ -1,0 +1,272 @@
+"""Fills in the table "Thousands of nodes" of README.md, for an older commit and the present one: `make bench-scale`
+
+    python -m benchmarks.targets BEFORE         # a commit; takes about 25 minutes
+
+Both commits are installed in new environments, as users do it. The compiled build takes part if `make fast` has made it, and
+Kubernetes' own API server if `tools/programs` has installed it.
+
+A shared machine is a third faster in one minute than in the next. So the versions get their pods at the same time, on the same
+processor: then the ratio of their CPU times varies by a few percent. In the other measurements they take turns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+import os
+import resource
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+from urllib.parse import urlsplit
+
+from apiserver.client import load_kubeconfig
+from benchmarks.apiserver import measure_ours
+from benchmarks.builds import COMPILED, PLANS
+from benchmarks.control_planes import ControlPlane, kubernetes, up
+from benchmarks.pairs import measure_plan, verdict, write, write_table
+from benchmarks.scale import SCALED, STEP, Report, following
+from benchmarks.servers import Server, etcd_server, kvcluster_server
+
+T = TypeVar("T")
+Pythons = Mapping[str, str]
+"""The interpreter of each version: "before", "now" and perhaps "compiled"."""
+Reports = Mapping[str, Report]
+
+ROOT = Path(__file__).parent.parent
+SIZES = (500, 1000, 2000, 5000)
+NODES, MOST_NODES, MOST_PODS = 1000, SIZES[-1], 50_000
+REQUESTS = ("create", "get", "patch")
+ROUNDS = 5
+ORIGINAL = "original"
+FURTHER_TESTS = 50
+
+TEST = """
+WEB = {
+    "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
+    "spec": {
+        "replicas": 2, "selector": {"matchLabels": {"app": "web"}},
+        "template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}},
+    },
+}
+
+def test_web(kube):
+    kube.apply(WEB)
+    kube.wait("deployment/web", "Available")
+
+if __name__ == "__main__":
+    import sys, time
+    from apiserver import LocalCluster
+
+    with LocalCluster() as kube:
+        test_web(kube)
+        began_s = time.process_time()
+        for _ in range(int(sys.argv[1])):
+            kube.reset()
+            test_web(kube)
+        print(time.process_time() - began_s)
+"""
+"""A test for pytest, and a script that runs it once and then as often as its argument says."""
+
+
+def install(commit: str, folder: Path) -> str:
+    """Installs a commit and pytest in a new environment. Returns its interpreter."""
+    source, python = folder / "source", str(folder / "bin/python")
+    subprocess.run([sys.executable, "-m", "venv", folder], check=True)
+    source.mkdir()
+    files = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
+    subprocess.run(["tar", "-xC", source], input=files, check=True)
+    pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-c", ROOT / "constraints.txt"]
+    subprocess.run([*pip, source, "pytest"], check=True)
+    return python
+
+
+def take_turns(
+    versions: Mapping[str, T], measure: Callable[[T], dict[str, float]]
+) -> dict[str, list[dict[str, float]]]:
+    """The results of each version in ROUNDS rounds, whose order changes."""
+    found = defaultdict(list)
+    for number in range(ROUNDS):
+        for version in reversed([*versions]) if number % 2 else versions:
+            found[version].append(measure(versions[version]))
+    return found
+
+
+def compare(
+    openers: Mapping[str, Callable[[], AbstractContextManager[T]]],
+    measure: Callable[[T], dict[str, float]],
+    reports: Reports,
+) -> None:
+    """Reports how many times as many requests each version serves as the ORIGINAL: the median of the rounds."""
+
+    def run(opener: Callable[[], AbstractContextManager[T]]) -> dict[str, float]:
+        with opener() as server:
+            return measure(server)
+
+    found = take_turns(openers, run)
+    original = found.pop(ORIGINAL)
+    for version, rounds in found.items():
+        for work in original[0]:
+            ratios = [ours[work] / theirs[work] for ours, theirs in zip(rounds, original, strict=True)]
+            reports[version].add(work, statistics.median(ratios), "times as many")
+
+
+def measure_nodes(pythons: Pythons, reports: Reports) -> None:
+    for nodes in SIZES:
+        for version, python in pythons.items():
+            try:
+                with up(nodes, python=python) as plane:
+                    reports[version].add(f"{nodes:,} nodes ready", plane.cpu_s(), "s of CPU")
+            except RuntimeError as error:
+                print(f"{version}: {error}", flush=True)
+
+
+async def measure_pods(pythons: Pythons, reports: Reports) -> None:
+    """All versions at the same time, on one processor."""
+    together = asyncio.Barrier(len(pythons))
+
+    async def measure(plane: ControlPlane, report: Report, *, scales: bool) -> None:
+        for pid in plane.pids():
+            os.sched_setaffinity(pid, {max(os.sched_getaffinity(0))})
+        async with following(plane, report, together) as pods:
+            await pods.measure_idle(NODES)
+            await (pods.scale(SCALED) if scales else pods.fill(STEP))
+
+    for scales in (False, True):
+        with ExitStack() as stack:
+            planes = {version: stack.enter_context(up(NODES, python=python)) for version, python in pythons.items()}
+            await asyncio.gather(*(measure(plane, reports[name], scales=scales) for name, plane in planes.items()))
+
+
+async def measure_largest(python: str, report: Report) -> None:
+    with up(MOST_NODES, python=python) as plane:
+        found = Report("now")
+        async with following(plane, found) as pods:
+            await pods.measure_idle(MOST_NODES)
+            command = ["kubectl", f"--kubeconfig={plane.kubeconfig}", "get", "nodes"]
+            found.add("kubectl get nodes", statistics.median(run(command)[0] for _ in range(ROUNDS)), "s")
+            await pods.fill(MOST_PODS)
+        report.update({**found, **report})  # keeps the price of the first pods on fewer nodes
+
+
+def measure_requests(plane: ControlPlane) -> dict[str, float]:
+    """Over HTTPS, with a client certificate, in a control plane without nodes."""
+    kubeconfig = load_kubeconfig(plane.kubeconfig)
+    server = Server("", (urlsplit(kubeconfig.server).netloc,), tuple(plane.pids()), kubeconfig.ssl_context)
+    return {work: figures.per_s for work, figures in asyncio.run(measure_ours(server, REQUESTS)).items()}
+
+
+def measure_txn(store: Server) -> dict[str, float]:
+    plan = replace(PLANS["txn"], endpoints=list(store.endpoints), server_pids=list(store.pids))
+    return {"txn": asyncio.run(measure_plan(plan)).throughput}
+
+
+def run(command: list[str], folder: Path | None = None) -> tuple[float, float, bytes]:
+    """The seconds that a command takes, its CPU time, and what it prints. No bytecode is written: each run is a first one."""
+    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
+    busy_s, began_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.monotonic()
+    output = subprocess.run(command, cwd=folder, env=environment, stdout=subprocess.PIPE, check=True).stdout
+    return time.monotonic() - began_s, sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - busy_s, output
+
+
+def measure_tests(folder: Path, python: str) -> dict[str, float]:
+    (folder / "test_web.py").write_text(TEST)
+    test_s = run([python, "-m", "pytest", "-q", "test_web.py"], folder)[1]
+    script_s = run([python, "test_web.py", "0"], folder)[1]
+    further_s = float(run([python, "test_web.py", str(FURTHER_TESTS)], folder)[2])
+    return {"first test": test_s / script_s, "further test": further_s / FURTHER_TESTS * 1e3}
+
+
+def table_rows(reports: Reports) -> Iterator[str]:
+    before, now, compiled = (reports.get(version, Report()) for version in ("before", "now", "compiled"))
+
+    def row(title: str, work: str, form: str, target: str = "") -> str:
+        cells = [form.format(each[work]) if work in each else "" for each in (before, now, compiled)]
+        if work.endswith("nodes ready") and work not in before:
+            cells[0] = "never"
+        return f"| {title} | {' | '.join(cells)} | {target} |"
+
+    def at_most(value: float, limit: float, of: str) -> str:
+        return f"{value:.2f} × {of}: {verdict(value, limit, at_most=True)}"
+
+    def at_least(work: str, pure: float, fast: float = 0.0) -> str:
+        has_fast = fast and work in compiled
+        return verdict(now[work], pure) + (f", compiled {verdict(compiled[work], fast)}" if has_fast else "")
+
+    yield "| | before | now | compiled | target |"
+    yield "|---|---|---|---|---|"
+    for nodes in SIZES:
+        work = f"{nodes:,} nodes ready"
+        is_last = nodes == MOST_NODES and work in now
+        target = at_most(now[work] / before["500 nodes ready"], 3, "500 before") if is_last else ""
+        yield row(f"{work}, CPU time", work, "{:.1f} s", target)
+    for nodes in (NODES, MOST_NODES):
+        work = f"{nodes:,} idle nodes"
+        yield row(f"{work}, of a core", work, "{:.1f} %", verdict(now[work], 8 * (nodes == MOST_NODES), at_most=True))
+    work = "kubectl get nodes"
+    yield row(f"`{work}` with 5,000 nodes", work, "{:.2f} s", verdict(now[work], 1, at_most=True))
+    work = "pods 1 to 10,000, each pod"
+    target = at_most(now[work] / before[work], 0.5, "before")
+    if work in compiled:
+        target += f", compiled {at_most(compiled[work] / before[work], 0.33, 'before')}"
+    yield row("a pod until it runs, 10,000 on 1,000 nodes", work, "{:.2f} ms", target)
+    yield row("a pod until it runs, the last of 50,000 on 5,000 nodes", "pods 40,001 to 50,000, each pod", "{:.2f} ms")
+    yield row("memory with 10,000 pods on 1,000 nodes", "memory with 10,000 pods", "{:.0f} MB")
+    work = "memory with 50,000 pods"
+    yield row(f"{work} on 5,000 nodes", work, "{:.0f} MB", verdict(now[work], 700, at_most=True))
+    created = "a Deployment of 5,000 pods, each pod"
+    yield row(created, created, "{:.2f} ms")
+    for work in ("scaled to 0, each pod", "and back, each pod"):
+        yield row(work, work, "{:.2f} ms", at_most(now[work] / now[created], 1, "creating"))
+    for work in (work for work in REQUESTS if work in now):
+        yield row(f"{work} of a pod, against kube-apiserver", work, "{:.2f} ×", at_least(work, 3))
+    work = "first test"
+    yield row(f"{work} with `kube`, against a script", work, "{:.2f} ×", verdict(now[work], 1.5, at_most=True))
+    work = "further test"
+    yield row(f"each {work}, CPU time", work, "{:.0f} ms", at_most(now[work] / before[work], 0.5, "before"))
+    yield row("txn of the store, against etcd 3.5.1", "txn", "{:.2f} ×", at_least("txn", 1.8, 2.5))
+
+
+def measure_all(pythons: Pythons, folder: Path) -> Reports:
+    reports = {version: Report(version) for version in pythons}
+    pure = {version: pythons[version] for version in ("before", "now")}
+    for version, rounds in take_turns(pure, partial(measure_tests, folder)).items():
+        for work, unit in (("first test", "times a script"), ("further test", "ms of CPU")):
+            reports[version].add(work, statistics.median(each[work] for each in rounds), unit)
+    stores = {version: partial(kvcluster_server, python=python) for version, python in pythons.items()}
+    compare({**stores, ORIGINAL: etcd_server}, measure_txn, reports)
+    if shutil.which("kube-apiserver"):
+        flags = "--tls", "--authorization-mode=Node,RBAC"
+        planes = {version: partial(up, 0, *flags, python=python) for version, python in pythons.items()}
+        compare({**planes, ORIGINAL: kubernetes}, measure_requests, reports)
+    measure_nodes(pythons, reports)
+    asyncio.run(measure_pods(pythons, reports))
+    asyncio.run(measure_largest(pythons["now"], reports["now"]))
+    return reports
+
+
+def main(before: str) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        pythons = {"before": install(before, folder / "before"), "now": install("HEAD", folder / "now")}
+        if COMPILED.exists():
+            pythons["compiled"] = str(COMPILED)
+        (folder / "tests").mkdir()
+        reports = measure_all(pythons, folder / "tests")
+    write("scale", {"work": "scale", "processors": os.cpu_count(), **reports})
+    head = f"{datetime.date.today().isoformat()}, {os.cpu_count()} processors. *Before* is commit {before}."
+    write_table("scale", "\n".join([head, "", *table_rows(reports)]))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:2])

@@ -24,7 +24,7 @@ EXPIRY_S = 300.0
 PODS = "pods"
 BURST = 500
 """At most this many creations or deletions in one reconcile."""
-MAX_REQUESTS = 32
+MAX_REQUESTS = 64
 """At most this many of them at a time, so that the scheduler and the nodes keep up: pods that wait for them in thousands take
 memory, and are decoded again for each step. Owners share the number, but none waits for the requests of another."""
 

@@ -46,7 +46,7 @@ from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
 log = logging.getLogger(__name__)
 
 PODS = resource_name("pods")
-MAX_REQUESTS = 32
+MAX_REQUESTS = 64
 """How many pods are changed at the same time."""
 HEARTBEAT_WORKERS = 32
 _NODE_INDEX = "node"

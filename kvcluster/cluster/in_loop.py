@@ -40,7 +40,7 @@ from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.links import Links
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
-from kvcluster.process.collector import Collector
+from kvcluster.process.collector import MOST_YOUNG_IN_PROGRAMS, Collector
 from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
 from kvcluster.timing.steerable_clock import Time, find_clock
@@ -117,7 +117,7 @@ class AsyncCluster:
         self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
         self._ticked: asyncio.Future[None] | None = None
         self._was_started = False
-        self._collector = Collector()
+        self._collector = Collector(most_young=MOST_YOUNG_IN_PROGRAMS)
         self.faults = LocalFaults(self, self._members)
         self.snapshots = Snapshots(self, self._members, self._clients, self._collector)
 

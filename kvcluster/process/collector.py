@@ -30,6 +30,11 @@ Each collection also visits the objects of all requests that are being served, s
 less than half of this number, that server spends a tenth of its time on collections.
 """
 
+MOST_YOUNG_IN_PROGRAMS = 160_000
+"""How far that number rises while a store inside of another program grows. A whole cluster creates dozens of objects for each
+record, and would spend a twelfth of its time on collections that find nothing. The price is a rare pause of up to 0.1 s."""
+LITTLE_GARBAGE = 1000
+
 MIDDLE = 0
 """Every other collection includes the middle generation, so it visits at most 2 * YOUNG objects."""
 
@@ -55,10 +60,19 @@ def no_collections() -> Iterator[None]:
 
 
 class Collector:
-    """See the module. clock: CPU time of the thread, because time spent waiting for a CPU says nothing about objects."""
+    """See the module. clock: CPU time of the thread, because time spent waiting for a CPU says nothing about objects.
 
-    def __init__(self, clock: Callable[[], float] = time.thread_time, freeze: Callable[[], object] = gc.freeze) -> None:
+    most_young: after each long collection that finds little garbage, twice as many objects may be young, up to so many.
+    """
+
+    def __init__(
+        self,
+        clock: Callable[[], float] = time.thread_time,
+        freeze: Callable[[], object] = gc.freeze,
+        most_young: int = YOUNG,
+    ) -> None:
         self.freezes = 0
+        self._most_young = most_young
         self._clock = clock
         self._freeze = freeze
         self._began_s = 0.0
@@ -93,6 +107,11 @@ class Collector:
         """Called by gc before and after each collection. Freezes the young objects that have become old."""
         if phase == "start":
             self._began_s = self._clock()
-        elif info["generation"] > 0 and self._clock() - self._began_s > LONG_S:
+            return
+        young = gc.get_threshold()[0]
+        if info["generation"] > 0 and self._clock() - self._began_s > LONG_S:
             self.freezes += 1
             self._freeze()
+            young = min(2 * young, self._most_young)
+        if self._most_young > YOUNG:
+            gc.set_threshold(YOUNG if info["collected"] > LITTLE_GARBAGE else young)

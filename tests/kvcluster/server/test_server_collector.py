@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import itertools
 
 from kvcluster import connect
-from kvcluster.process.collector import LONG_S, Collector
+from kvcluster.process.collector import LONG_S, YOUNG, Collector
 from kvcluster.server import Server
 
 
@@ -23,6 +24,22 @@ def test_objects_are_frozen_after_a_long_collection_of_an_older_generation():
     assert collect(1, LONG_S / 2) == 0 and collect(2, LONG_S / 2) == 0
     assert collect(0, LONG_S * 2) == 0, "young objects, which may soon be freed, are frozen"
     assert collect(1, LONG_S * 2) == 1 and collect(2, LONG_S * 2) == 2 == len(frozen)
+
+
+def test_collections_become_rarer_while_they_are_long_and_find_little():
+    collector = Collector(clock=itertools.count(step=2 * LONG_S).__next__, freeze=lambda: None, most_young=4 * YOUNG)
+
+    def collect(garbage: int) -> int:
+        for phase in ("start", "stop"):
+            collector.on_collection(phase, {"generation": 1, "collected": garbage, "uncollectable": 0})
+        return gc.get_threshold()[0] // YOUNG
+
+    before = gc.get_threshold()
+    try:
+        gc.set_threshold(YOUNG)
+        assert [collect(garbage) for garbage in (0, 10, 0, 5000, 0)] == [2, 4, 4, 1, 2]
+    finally:
+        gc.set_threshold(*before)
 
 
 def test_last_server_that_stops_restores_the_settings():

@@ -66,6 +66,7 @@ class FakeKubelet:
     def __init__(self, folder: Path) -> None:
         self.path = folder / "kubelet.sock"
         self.started: list[Process] = []
+        self.has_started = threading.Event()
         self.heard: queue.SimpleQueue[bytes] = queue.SimpleQueue()
 
     async def start(self) -> None:
@@ -105,6 +106,7 @@ class FakeKubelet:
         except OSError as error:
             raise RuntimeFailure("", f"cannot start {command[0]}: {error.strerror}") from error
         self.started.append(Process(process))
+        self.has_started.set()
         return self.started[-1]
 
     async def _forward(self, request: web.Request) -> web.StreamResponse:

@@ -123,12 +123,14 @@ def test_the_kubernetes_package_forwards_ports(kube):
 
 def test_input_arrives_although_the_kubernetes_package_hangs_up_at_once(kube, kubelet, tmp_path):
     """As when Ansible copies a file to a pod."""
+    kubelet.has_started.clear()
     with kubernetes.client.ApiClient(kubernetes.client.Configuration(host=kube.url)) as client:
         call = kubernetes.client.CoreV1Api(client).connect_get_namespaced_pod_exec
         command = ["sh", "-c", f"cat > {tmp_path}/file"]
         connection = stream(call, "web", "default", command=command, stdin=True, _preload_content=False)
         connection.write_stdin("content\n" * 100_000)
         connection.close()
+    assert kubelet.has_started.wait(WAIT_S)  # the client may be gone before that
     assert kubelet.started[-1].is_closed.wait(WAIT_S)
     assert (tmp_path / "file").read_text() == "content\n" * 100_000
 

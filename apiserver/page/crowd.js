@@ -30,10 +30,10 @@ export function Crowd({ nodes, byNode, stopped = {}, lit }) {
     const { ready, waiting, problem: failing } = marks
     return { id, name, zone, problem: problemOf(node, stopped[name]), isDim: Boolean(lit) && !pods.some(([key]) => lit.has(key)), pods: pods.length, ready, waiting, failing }
   })
-  const full = Math.max(1, ...byNode.values().map((pods) => pods.length))
+  const full = Math.max(1, ...squares.map(({ pods }) => pods))
   const zones = [...Map.groupBy(squares, ({ zone }) => zone)].sort()
   return html`<div class="crowd" style=${{ '--size': `${Math.min(4, Math.max(0.75, 30 / Math.sqrt(nodes.length)))}rem` }}>
-    <p class="legend">Each square is a node, filled with its pods: ${Object.entries(LEGEND).map(([mark, text]) => html`<span class=${`pod ${mark}`}></span> ${text}`)}. The fullest has ${count(full, 'pod')}.</p>
+    <p class="legend">Each square is a node, filled with its pods: ${Object.entries(LEGEND).map(([mark, text]) => html`<span class=${`pod ${mark}`}></span> ${text}`)}. A full one has ${count(full, 'pod')}.</p>
     ${zones.map(([zone, own]) => {
       const lost = own.filter(({ problem }) => problem).length
       const pods = own.reduce((all, each) => all + each.pods, 0)

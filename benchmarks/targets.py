@@ -1,6 +1,6 @@
 """Fills in the table "Thousands of nodes" of README.md, for an older commit and the present one: `make bench-scale`
 
-    python -m benchmarks.targets BEFORE         # a commit; takes about 25 minutes
+    python -m benchmarks.targets BEFORE         # a commit; takes about half an hour
 
 Both commits are installed in new environments, as users do it. The compiled build takes part if `make fast` has made it, and
 Kubernetes' own API server if `tools/programs` has installed it.

@@ -130,9 +130,9 @@ class Prober:
         if "deletecollection" in resource.verbs:
             gone = await self.request("DELETE", resource.collection, labelSelector="probe=yes")
             found["deletecollection"] = yes_or_no(gone.is_ok)
-        async with asyncio.timeout(WAIT_S):  # the server removes a deleted definition after its objects
-            while resource.kind == "CustomResourceDefinition" and (await self.request("GET", item)).is_ok:
-                await asyncio.sleep(0)
+        # The server removes a deleted definition after its objects.
+        while resource.kind == "CustomResourceDefinition" and (left := await self.request("GET", item)).is_ok:
+            await self.events(resource.collection, 1, resourceVersion=left.body["metadata"]["resourceVersion"])
         return found
 
     async def _create_only(self, resource: Resource) -> str:

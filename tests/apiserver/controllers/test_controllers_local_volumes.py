@@ -44,6 +44,12 @@ async def volumes(world, tmp_path: Path):
     return world
 
 
+async def wait_for_no_volumes(volumes) -> None:
+    async with asyncio.timeout(WAIT_S):
+        while await volumes.all("persistentvolumes", None):  # folders are removed in a thread
+            await volumes.settle()
+
+
 async def test_a_folder_exists_from_node_selection_until_the_claim_is_gone(volumes, tmp_path):
     await volumes.client.create("persistentvolumeclaims", claim("data"))
     await volumes.settle()
@@ -66,9 +72,7 @@ async def test_a_folder_exists_from_node_selection_until_the_claim_is_gone(volum
     await volumes.settle()
     assert (folder / "orders").exists(), "removed although a pod uses the claim"
     await volumes.client.delete("pods", "user", "default", grace_period_s=0)
-    async with asyncio.timeout(WAIT_S):
-        while await volumes.all("persistentvolumes", None):  # folders are removed in a thread
-            await volumes.settle()
+    await wait_for_no_volumes(volumes)
     assert list((tmp_path / "volumes").iterdir()) == []
 
 
@@ -135,9 +139,7 @@ async def test_folders_of_others_are_never_removed(volumes, tmp_path):
         "persistentVolumeReclaimPolicy": "Delete", "claimRef": {"namespace": "default", "name": "gone", "uid": "1"},
     }  # fmt: skip
     await volumes.client.create("persistentvolumes", {"metadata": {"name": "v", "annotations": made_by}, "spec": spec})
-    async with asyncio.timeout(WAIT_S):
-        while await volumes.all("persistentvolumes", None):  # folders are removed in a thread
-            await volumes.settle()
+    await wait_for_no_volumes(volumes)
     assert other.exists()
 
 
@@ -167,5 +169,4 @@ async def test_a_machine_that_has_joined_gets_a_folder_of_its_own(volumes, tmp_p
     (term,) = volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]
     assert term["matchExpressions"][0]["values"] == ["host-1"]
     await volumes.client.delete("persistentvolumeclaims", "data", "default")
-    await volumes.settle()
-    assert not await volumes.all("persistentvolumes", None)
+    await wait_for_no_volumes(volumes)

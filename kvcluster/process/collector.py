@@ -32,8 +32,10 @@ less than half of this number, that server spends a tenth of its time on collect
 
 MOST_YOUNG_IN_PROGRAMS = 160_000
 """How far that number rises while a store inside of another program grows. A whole cluster creates dozens of objects for each
-record, and would spend a twelfth of its time on collections that find nothing. The price is a rare pause of up to 0.1 s."""
+record, and would spend a twelfth of its time on collections that find nothing. The price: while 10,000 pods start, a
+few pauses of 0.1 to 0.2 s."""
 LITTLE_GARBAGE = 1000
+"""After a collection that frees more objects, the number is YOUNG again."""
 
 MIDDLE = 0
 """Every other collection includes the middle generation, so it visits at most 2 * YOUNG objects."""

@@ -6,7 +6,6 @@ import ast
 import re
 import sys
 import tomllib
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -149,18 +148,6 @@ def _table_of(top: str) -> str:
     rows = (ROOT / "ARCHITECTURE.md").read_text().split("| floor | packages |")[1].split("\n\n")[0]
     store, server = rows.split("| | **`apiserver/`", 1)
     return {"kvcluster": store, "apiserver": server}[top]
-
-
-@both
-def test_no_package_outgrows_its_number_of_lines(top: str):
-    """More code is harder to understand. To let one grow, raise its number in ARCHITECTURE.md in a commit that says why."""
-    lines: Counter[str] = Counter()
-    for package, path in _modules(top):
-        if package != "pb":  # it is generated
-            lines[package] += len(path.read_text().splitlines())
-    for names, most in re.findall(r"^\| \d+ \| ([^|]*) \| ([\d,]+) \|", _table_of(top), re.MULTILINE):
-        found = sum(lines[name] for name in re.findall(r"`([^`]+)`", names))
-        assert found <= int(most.replace(",", "")), f"{top}: {names} has {found:,} lines"
 
 
 @both

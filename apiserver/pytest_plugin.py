@@ -10,21 +10,24 @@
     @mark_kube(nodes=3, time="manual")               # the same, and editors and type checkers know the arguments
     def test_eviction(kube: LocalCluster): ...
 
-Tests with the same arguments share a cluster, which is reset between them within milliseconds. With pytest-xdist, each worker
-has its own clusters. The report of a failed test shows the arguments, what is not ready and why, the changes (first those of
-objects that the test names) and the last requests. It leaves out the frames of this project, unless pytest runs with
---full-trace.
+Tests with equal arguments share a cluster, which is reset between them within milliseconds. It is replaced if a file that the
+arguments name has changed. With pytest-xdist, each worker has its own clusters.
+
+The report of a failed test shows the arguments, what is not ready and why, the changes (first those of objects that the test
+names) and the last requests. It leaves out the frames of this project, unless pytest runs with --full-trace.
 """
 
 from __future__ import annotations
 
 import inspect
+import os
 import sys
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType, TracebackType
-from typing import TYPE_CHECKING, Any, ParamSpec
+from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec
 
 import pytest
 
@@ -76,33 +79,64 @@ class PlainFinder:
 sys.meta_path.insert(0, PlainFinder)
 
 
+class Running(NamedTuple):
+    """A cluster, the key of its class and arguments, and the versions of the files that the arguments name."""
+
+    cluster: Any
+    key: object
+    files: list[object]
+
+
 class Clusters:
-    """The running clusters, by their class and arguments; the one used last is at the end."""
+    """The running clusters; the one used last is at the end."""
 
     def __init__(self) -> None:
-        self._running: dict[str, Any] = {}
+        self._running: list[Running] = []
 
     def get(self, make: Callable[..., Any], arguments: dict[str, Any]) -> Any:
-        """Resets the cluster with these arguments, or starts a new one. make: the class."""
-        key = f"{make.__name__}({_text(arguments)})"
-        cluster = self._running.pop(key, None)
-        if cluster is not None:
-            try:
-                cluster.reset()
-            except Exception:  # the last test has stopped or broken it
-                cluster.stop()
-                cluster = None
+        """Resets the cluster with equal arguments, or starts a new one. make: the class."""
+        files: list[object] = []
+        key = _build_key((make, sorted(arguments.items())), files)
+        cluster = self._reuse(key, files)
         if cluster is None:
             while len(self._running) >= MAX_CLUSTERS:
-                self._running.pop(next(iter(self._running))).stop()
+                self._running.pop(0).cluster.stop()
             cluster = make(**arguments)
             cluster.start()
-        self._running[key] = cluster
+        self._running.append(Running(cluster, key, files))
         return cluster
+
+    def _reuse(self, key: object, files: list[object]) -> Any:
+        """Takes the cluster with this key from the list and resets it. Returns None if there is none that can be used."""
+        found = next((each for each in self._running if each.key == key), None)
+        if found is None:
+            return None
+        self._running.remove(found)
+        if found.files == files:
+            with suppress(Exception):  # the last test has stopped or broken it
+                found.cluster.reset()
+                return found.cluster
+        found.cluster.stop()
+        return None
 
     def stop(self) -> None:
         while self._running:
-            self._running.popitem()[1].stop()
+            self._running.pop().cluster.stop()
+
+
+def _build_key(value: Any, files: list[object]) -> object:
+    """Copies an argument for later comparison, and appends the version of each file that it names to `files`.
+
+    A repr is no key: two classes from one factory have the same. Containers are copied, because a test may change them.
+    """
+    if isinstance(value, Mapping):
+        return type(value), _build_key(list(value.items()), files)
+    if isinstance(value, list | tuple | set):
+        return type(value), [_build_key(each, files) for each in value]
+    if isinstance(value, str | os.PathLike) and os.path.isfile(value):
+        status = os.stat(value)
+        files.append((status.st_ino, status.st_size, status.st_mtime_ns))
+    return type(value), value
 
 
 def _text(arguments: dict[str, Any]) -> str:

@@ -109,6 +109,60 @@ def test_store(etcd):
     assert "4 passed" in run_pytest(tmp_path, suite)
 
 
+def test_only_tests_with_the_same_arguments_share_a_cluster(tmp_path: Path):
+    """Arguments can look the same and differ: classes from one factory, a list that has changed, a rewritten file."""
+    suite = """
+from pathlib import Path
+
+from apiserver.controllers import Controller
+
+created, clusters, CONTROLLERS = [], [], []
+DEVICES = Path(__file__).with_name("devices.json")
+
+def build_controller(color):
+    class Painter(Controller):
+        name = "painter"
+
+        def __init__(self, *arguments):
+            super().__init__(*arguments)
+            created.append(color)
+
+        async def reconcile(self, key):
+            pass
+
+    return Painter
+
+def with_controller(color):
+    return pytest.param(color, marks=pytest.mark.kube(nodes=0, controllers=[build_controller(color)]))
+
+@pytest.mark.parametrize("color", [with_controller("red"), with_controller("blue")])
+def test_classes_of_one_factory(kube, color):
+    assert created[-1] == color
+
+@pytest.mark.kube(nodes=0, controllers=CONTROLLERS)
+@pytest.mark.parametrize("color", ["green", "white"])
+def test_a_list_that_changes(request, color):
+    CONTROLLERS[:] = [build_controller(color)]
+    request.getfixturevalue("kube")
+    assert created[-1] == color
+
+@pytest.mark.kube(controllers=None, devices=DEVICES)
+@pytest.mark.parametrize("name", ["old", "newer"])
+def test_a_file_that_changes(request, name):
+    spec = {"driver": "example.com", "devices": [{"name": name}]}
+    DEVICES.write_text(json.dumps({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "spec": spec}))
+    (published,) = request.getfixturevalue("kube").list("resourceslices")
+    assert published["spec"]["devices"] == [{"name": name}]
+
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.etcd(seed=seed)) for seed in (5, 6, 5)])
+def test_equal_arguments(etcd, seed):
+    clusters.append(etcd)
+    assert [each is etcd for each in clusters] in ([True], [False, True], [True, False, True])
+"""
+    report = run_pytest(tmp_path, suite, "-p", "no:randomly")
+    assert "9 passed" in report, report
+
+
 def test_the_report_of_a_failed_test_fits_on_a_screen(tmp_path: Path):
     """It begins with the object that the test names, among many. It shows the frames of the test, but none of this project."""
     suite = """

@@ -22,7 +22,7 @@ async def run_ours(port: int, stop: asyncio.Event) -> None:
     from apiserver.server import ApiServer
     from kvcluster import AsyncCluster
 
-    async with AsyncCluster(members=1) as store:
+    async with AsyncCluster(members=1, tune_gc=True) as store:
         server = ApiServer(ApiServerConfig(port=port), store.client())
         await server.start()
         try:

@@ -54,7 +54,7 @@ async def _per_s(operation: Callable[[bytes], Awaitable[object]]) -> float:
 
 async def _measure() -> dict[str, float]:
     value = b"x" * 256
-    async with AsyncCluster(members=1) as cluster:
+    async with AsyncCluster(members=1, tune_gc=True) as cluster:
         client = cluster.client()
         found = {
             "put_per_s": await _per_s(lambda key: client.put(key, value)),

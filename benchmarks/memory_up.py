@@ -76,7 +76,7 @@ async def wait_running(client: Client, count: int) -> None:
 
 async def measure_pods(count: int) -> float:
     """The memory of this process in MB when `count` pods run."""
-    async with AsyncLocalCluster(nodes=-(-count // PODS_OF_A_NODE)) as cluster:
+    async with AsyncLocalCluster(nodes=-(-count // PODS_OF_A_NODE), tune_gc=True) as cluster:
         client = cluster.client()
         for number in range(count // PODS_OF_A_DEPLOYMENT):
             await client.create("apps/v1/deployments", build_deployment(number))
@@ -87,7 +87,7 @@ async def measure_pods(count: int) -> float:
 
 async def measure_events(count: int) -> float:
     """The memory in kB that each of `count` events needs."""
-    async with AsyncLocalCluster(nodes=0) as cluster:
+    async with AsyncLocalCluster(nodes=0, tune_gc=True) as cluster:
         client = cluster.client()
         await create_all(client, "events", [_event(number) for number in range(1000)])
         before_kb = resident_kb()
@@ -99,7 +99,9 @@ async def measure_events(count: int) -> float:
 
 async def measure_deleted(count: int) -> float:
     """How much more memory in MB the process needs than before it had `count` ConfigMaps."""
-    async with AsyncLocalCluster(nodes=0, server=ApiServerConfig(compaction_interval_s=COMPACTION_S)) as cluster:
+    async with AsyncLocalCluster(
+        nodes=0, server=ApiServerConfig(compaction_interval_s=COMPACTION_S), tune_gc=True
+    ) as cluster:
         client = cluster.client()
         await asyncio.sleep(SETTLE_S)
         before_kb = resident_kb()

@@ -248,7 +248,7 @@ async def churn(client: Client) -> None:
 
 
 async def measure(work: Work, profiler: cProfile.Profile | None = None) -> Object:
-    async with AsyncLocalCluster(nodes=0, controllers=None) as cluster, asyncio.TaskGroup() as group:
+    async with AsyncLocalCluster(nodes=0, controllers=None, tune_gc=True) as cluster, asyncio.TaskGroup() as group:
         client = cluster.client()
         bindings = Bindings(cluster.client())
         tasks = [group.create_task(bindings.run())]
@@ -278,7 +278,7 @@ async def measure_requests(backlog: int) -> Object:
 
     Meanwhile nodes are created and deleted, and the scheduler has to check for each event whether these pods fit now.
     """
-    async with AsyncLocalCluster(nodes=0, controllers=None) as cluster:
+    async with AsyncLocalCluster(nodes=0, controllers=None, tune_gc=True) as cluster:
         client = cluster.client()
         await create_nodes(client, 10)
         found: Object = {"work": "scheduler_requests", "pods": backlog}

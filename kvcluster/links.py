@@ -65,9 +65,10 @@ class Links:
 
     def loses(self, a: str, b: str) -> bool:
         """Whether the next message between the two is lost; decided at random if some are."""
-        from random import random  # slow to import, and servers load this module without a need for it
+        from random import SystemRandom  # slow to import, and servers load this module without a need for it
 
-        return self.is_cut(a, b) or random() >= (1 - self.losses.get(a, 0)) * (1 - self.losses.get(b, 0))
+        delivered = (1 - self.losses.get(a, 0)) * (1 - self.losses.get(b, 0))
+        return self.is_cut(a, b) or (delivered < 1 and SystemRandom().random() >= delivered)
 
     def delay_s(self, a: str, b: str) -> float:
         return self.delays_s.get(a, 0) + self.delays_s.get(b, 0)

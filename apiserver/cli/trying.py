@@ -37,7 +37,9 @@ def run_try(
     clock = SteerableClock("manual")
 
     async def command() -> int:
-        async with AsyncLocalCluster(nodes=nodes, devices=devices, time=clock, seed=1, server=SERVER) as cluster:
+        async with AsyncLocalCluster(
+            nodes=nodes, devices=devices, time=clock, seed=1, server=SERVER, tune_gc=True
+        ) as cluster:
             for service in services:
                 name, _, url = service.partition("=")
                 try:

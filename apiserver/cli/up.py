@@ -101,7 +101,7 @@ def _build(
             store_port=options.store_port, store_folder=folder, scheduler=None if options.is_idle else config,
             access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
             seed=options.seed, server=server,
-            snapshot=options.from_snapshot,
+            snapshot=options.from_snapshot, tune_gc=True,
         )  # fmt: skip
     return SupervisedCluster(
         nodes=options.node_count,

@@ -5,10 +5,9 @@ Modules are loaded on first use, so that a program that needs a part of this pac
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from kvcluster.lazy import lazy_getattr
-from kvcluster.process.collector import no_collections
 
 if TYPE_CHECKING:
     from apiserver.cluster.control import NodeControl, StoreControl, pass_on, serve_control
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.trial import Finding, Manifest, read_manifests, try_manifests
     from apiserver.cluster.waiting import STILL_S, wait_devices, wait_for, wait_nodes, wait_workloads
 else:
-    _load = lazy_getattr(
+    __getattr__ = lazy_getattr(
         __name__,
         control=["NodeControl", "StoreControl", "pass_on", "serve_control"],
         free_nodes=["find_free_nodes"],
@@ -47,9 +46,3 @@ else:
         trial=["Finding", "Manifest", "read_manifests", "try_manifests"],
         waiting=["STILL_S", "wait_devices", "wait_for", "wait_nodes", "wait_workloads"],
     )
-
-    def __getattr__(name: str) -> Any:
-        """Loads a name once, without garbage collections, which would take a fifth of the time."""
-        with no_collections():
-            found = globals()[name] = _load(name)
-        return found

@@ -40,7 +40,6 @@ from apiserver.server.http import Request, Response, Serve
 from apiserver.server.traffic import Traffic
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
-from kvcluster.process.collector import no_collections
 from kvcluster.process.user_files import read_file
 from kvcluster.timing.steerable_clock import SteerableClock, Time, find_clock
 
@@ -90,6 +89,7 @@ class AsyncLocalCluster:
         authorization: str = "",
         access: AccessConfig = AccessConfig(),
         server: ApiServerConfig = ApiServerConfig(),
+        tune_gc: bool = False,
     ) -> None:
         """All arguments are optional.
 
@@ -115,6 +115,9 @@ class AsyncLocalCluster:
                        plain HTTP
         access         all settings of access control. By default the server speaks plain HTTP, and everybody may do everything
         server         settings of the API server that have no argument here, such as its audit log
+        tune_gc        for thousands of pods: tunes the garbage collector of the whole process until the cluster stops. Long-lived
+                       objects are frozen (gc.freeze), also the caller's, whose reference cycles are not freed meanwhile. Ignored
+                       with `etcd_servers`
 
         Raises TypeError and ValueError for an argument that does not exist or cannot be used.
         """
@@ -132,6 +135,7 @@ class AsyncLocalCluster:
         self._devices = DeviceSource(devices)
         self._runtime = check_runtime(runtime)
         self._replicas = replicas
+        self._tune_gc = tune_gc
         self._host, self._port = host, port
         self._store_port, self._store_folder = store_port, store_folder
         self._store_access: StoreAccess | None = None
@@ -141,8 +145,7 @@ class AsyncLocalCluster:
         self._controllers = None if controllers is None else choose_parts(controllers, nodes, runtime, self._access)
         self._has_cloud = check_cloud(cloud, nodes, runtime)
         if self._controllers is not None:
-            with no_collections():
-                from apiserver.controllers import choose_controllers
+            from apiserver.controllers import choose_controllers
 
             choose_controllers(self._controllers)
         if scheduler is not None:
@@ -248,8 +251,7 @@ class AsyncLocalCluster:
         """
         if self.failed is not None:
             raise RuntimeError("the cluster can be started only once; create another one")
-        with no_collections():  # as in __init__.py
-            from apiserver.server import ApiServer
+        from apiserver.server import ApiServer
 
         self.failed = asyncio.get_running_loop().create_future()
         try:
@@ -298,8 +300,7 @@ class AsyncLocalCluster:
             from kvcluster import connect
 
             return await connect(self._etcd_servers)
-        with no_collections():
-            from kvcluster import AsyncCluster
+        from kvcluster import AsyncCluster
 
         # One member has nobody to send heartbeats to. Ticks are most of what an idle cluster costs.
         tick_ms, election_ticks = (100, 2) if self._replicas == 1 else (20, 10)
@@ -309,6 +310,7 @@ class AsyncLocalCluster:
             election_ticks=election_ticks,
             time=self._steerable or "real",
             seed=self._seed,
+            tune_gc=self._tune_gc,
         )
         await self._store.start()
         if self._snapshot is not None:

@@ -19,11 +19,16 @@ from kvcluster.configuration.config import ServerConfig, TlsFiles
 from kvcluster.configuration.settings import build, split_list
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.peer import PeerRefusedError
+from kvcluster.process.collector import Collector
 from kvcluster.process.tasks import end_tasks
 from kvcluster.server import SERVER_VERSION, Server
 from kvcluster.terminal import say
 
 log = logging.getLogger("kvcluster")
+
+SWITCH_S = 0.0001
+"""How long the thread that writes the WAL waits for the interpreter if the event loop is busy. Python's default, 5 ms, is longer
+than most fsyncs."""
 
 
 def main_serve(arguments: Sequence[str]) -> int:
@@ -105,6 +110,8 @@ def build_compaction(flags: Mapping[str, Any]) -> Compaction | None:
 async def _serve(config: ServerConfig, compaction: Compaction | None, announce: Callable[[str], object]) -> int:
     server = Server(config)
     tasks: list[asyncio.Task[None]] = []
+    if config.data_dir:
+        sys.setswitchinterval(SWITCH_S)
     try:
         await server.start()
         if len(server.member.members()) > 1 and not (config.peer_secret_file or config.peer_tls.client_cert_auth):
@@ -112,7 +119,8 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
                 "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
                 config.listen_peer_urls[0],
             )
-        gc.enable()  # cli/__init__.py
+        Collector().start()
+        gc.enable()  # cli/__init__.py has disabled it for the imports and for loading the data
         announce(f"serving on {server.client_url}")
         tasks.append(asyncio.ensure_future(_report_ready(server)))
         if compaction is not None:

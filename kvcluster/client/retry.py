@@ -13,8 +13,8 @@ accepts connections and never answers.
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Awaitable, Callable
+from random import SystemRandom
 from typing import TypeVar
 
 from kvcluster.client.channel import Channel
@@ -42,7 +42,7 @@ class Pauses:
         self._failures += 1
         rounds, rest = divmod(self._failures, self._round)
         if not rest:
-            await asyncio.sleep(back_off_s(rounds, MIN_PAUSE_S, MAX_PAUSE_S) * random.uniform(0.9, 1.1))
+            await asyncio.sleep(back_off_s(rounds, MIN_PAUSE_S, MAX_PAUSE_S) * SystemRandom().uniform(0.9, 1.1))
 
 
 async def call_with_retry(

@@ -70,6 +70,7 @@ class AsyncCluster:
         request_timeout_s: float = 5.0,
         watch_progress_notify_interval_s: float = 600.0,
         snapshot_entries: int = 10_000,
+        tune_gc: bool = False,
     ) -> None:
         """All arguments are optional.
 
@@ -85,6 +86,8 @@ class AsyncCluster:
         request_timeout_s  of a write without a majority
         watch_progress_notify_interval_s  time between two progress notifications of a watch
         snapshot_entries   number of entries after which the log is shortened
+        tune_gc            for large stores: tunes the garbage collector of the whole process until the cluster stops. Long-lived
+                           objects are frozen (gc.freeze), also the caller's, whose reference cycles are not freed meanwhile
 
         Raises ConfigError and ValueError.
         """
@@ -117,7 +120,7 @@ class AsyncCluster:
         self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
         self._ticked: asyncio.Future[None] | None = None
         self._was_started = False
-        self._collector = Collector(most_young=MOST_YOUNG_IN_PROGRAMS)
+        self._collector = Collector(most_young=MOST_YOUNG_IN_PROGRAMS) if tune_gc else None
         self.faults = LocalFaults(self, self._members)
         self.snapshots = Snapshots(self, self._members, self._clients, self._collector)
 
@@ -139,7 +142,8 @@ class AsyncCluster:
             raise RuntimeError("a cluster can be started only once; create another one")
         self._was_started = True
         try:
-            self._collector.start()
+            if self._collector is not None:
+                self._collector.start()
             drivers = [self._members.start(member) for member in self._members]
             drivers[0].member.campaign()  # no need to wait for an election timeout: all members are here
             async with asyncio.timeout(READY_S):
@@ -164,7 +168,8 @@ class AsyncCluster:
             member.ports.release()
         for client in list(self._clients):
             client.fail_watches(StoppedError())
-        self._collector.stop()
+        if self._collector is not None:
+            self._collector.stop()
 
     async def stop_member(self, member: Named) -> None:
         """Stops one member and keeps its storage; its pending calls get "server stopped". Raises ValueError if it is not

@@ -7,12 +7,12 @@ a data folder        `remembered`: the members whose data it contains, on the po
 from __future__ import annotations
 
 import asyncio
-import random
 import shutil
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
+from random import SystemRandom
 from urllib.parse import urlsplit
 
 from kvcluster.cluster.data_dir import Seat, find_members, folder_of, has_data, read_seats, write_seats
@@ -188,7 +188,7 @@ class Seats:
 
     def _find_ports(self, wanted: Sequence[int], hint: str = "choose others with --base-port") -> list[int]:
         """Checks that the ports are free, and chooses those that are 0. Raises ClusterError for a port in use, with the hint."""
-        others = iter(random.sample(CHOSEN_PORTS, 100 * len(wanted)))
+        others = iter(SystemRandom().sample(CHOSEN_PORTS, 100 * len(wanted)))
         return [self._find_port([port] if port else islice(others, 100), hint) for port in wanted]
 
     def _find_port(self, ports: Iterable[int], hint: str) -> int:

@@ -19,10 +19,14 @@ collected when the replaced ones take about MAX_FROZEN_BYTES: the size of their 
 
 
 class Snapshots:
-    """clients: the embedded clients, whose watches end at a `restore`."""
+    """clients: the embedded clients, whose watches end at a `restore`. collector: None if nothing is frozen."""
 
     def __init__(
-        self, cluster: Electing[int], members: LocalMembers, clients: Collection[EmbeddedClient], collector: Collector
+        self,
+        cluster: Electing[int],
+        members: LocalMembers,
+        clients: Collection[EmbeddedClient],
+        collector: Collector | None,
     ) -> None:
         self._cluster = cluster
         self._members = members
@@ -59,7 +63,7 @@ class Snapshots:
             member.storage = MemoryStorage.from_snapshot(snapshot)
             self._members.start(member)
         self._frozen_bytes += len(self._members) * (MEMBER_BYTES + sum(map(len, chunks_of(snapshot.data))))
-        if self._frozen_bytes > MAX_FROZEN_BYTES:
+        if self._collector is not None and self._frozen_bytes > MAX_FROZEN_BYTES:
             self._frozen_bytes = 0
             self._collector.collect_frozen()
         next(iter(self._members)).running.member.campaign()

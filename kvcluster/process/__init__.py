@@ -4,6 +4,7 @@ child           child processes that end with their parent
 ending          a fast exit for processes with much memory
 tasks           background tasks that end together
 loop_thread     an event loop in a thread, with blocking front ends
+thread_pool     threads that exit when they have no work
 listening       sockets that listen, and the limit of open files
 private_folder  files and folders that only this user may read, and the list of those that pods must not see
 user_files      reading files that users name

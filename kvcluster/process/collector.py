@@ -12,15 +12,15 @@ The price: a cycle that becomes garbage after it was frozen is not freed before 
 store grows by some ten thousand records are frozen; a small server freezes nothing except what existed at its start. Connections,
 calls and watchers, which come and go, break their own cycles when they end (ServerConnection.dismantle); a test checks this.
 
-The collector belongs to the process: the last server that stops restores the original settings.
+The collector belongs to the process, and freezing affects all of its objects. So only our own commands use this module, and
+embedded clusters with `tune_gc=True`. The last one that stops restores the thresholds and unfreezes everything.
 """
 
 from __future__ import annotations
 
 import gc
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from typing import Any
 
 YOUNG = 10_000
@@ -46,19 +46,6 @@ LONG_S = 0.002
 
 _running: list[Collector] = []
 _before = gc.get_threshold()
-
-
-@contextmanager
-def no_collections() -> Iterator[None]:
-    """For loading a store, or many modules: the collector would take much of the time. What was loaded is frozen afterwards."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-        gc.freeze()
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 class Collector:

@@ -32,8 +32,11 @@ class ServerTls:
 
     def __init__(self, files: TlsFiles, client_context: Any = None) -> None:
         """client_context: from build_peer_client_context; gets new certificates, too. Raises ConfigError for invalid files."""
+        from kvcluster.process.private_folder import PrivateFolder  # here, because servers start faster without it
+
         self._client_context = client_context
-        self._files = files if files.cert_file else _with_own_certificate(files)
+        self._own_folder = None if files.cert_file else PrivateFolder()  # deleted when this object is freed
+        self._files = files if self._own_folder is None else _with_own_certificate(files, Path(self._own_folder.name))
         self.context = build_server_context(self._files)
         self._stamp = self._look()
         self._ticks = 0
@@ -212,15 +215,9 @@ def _check_readable(flag: str, path: str) -> None:
         raise ConfigError(f"{flag}: cannot read {path}: {error.strerror}") from error
 
 
-def _with_own_certificate(files: TlsFiles) -> TlsFiles:
-    """Creates a certificate for this machine, in a folder that is deleted when the process ends."""
-    import atexit
-
-    from kvcluster.process.private_folder import PrivateFolder
+def _with_own_certificate(files: TlsFiles, folder: Path) -> TlsFiles:
+    """Creates a self-signed certificate for localhost in the directory."""
     from kvcluster.security.pki import make_self_signed, write_pair
 
-    private = PrivateFolder()
-    atexit.register(private.cleanup)
-    folder = Path(private.name)
     write_pair(folder, "server", make_self_signed(("localhost", "127.0.0.1", "::1")))
     return files._replace(cert_file=str(folder / "server.crt"), key_file=str(folder / "server.key"))

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections import deque
 from collections.abc import Callable
 from queue import SimpleQueue
@@ -27,8 +26,6 @@ FAST_S = 0.0005
 """Longest fsync of a fast disk. Switching to another thread and back takes as long."""
 RECENT = 16
 """The fastest of this many fsyncs is compared with FAST_S. On a busy machine the others include waiting for a processor."""
-SWITCH_S = 0.0001
-"""How long a thread waits for the interpreter if the event loop is busy. Python's default, 5 ms, is longer than most fsyncs."""
 
 
 class DiskWriter:
@@ -50,7 +47,6 @@ class DiskWriter:
         self._is_stopped = False
         self._saving: asyncio.Future[float] | None = None
         self._recent_s: deque[float] = deque(maxlen=RECENT)
-        sys.setswitchinterval(min(sys.getswitchinterval(), SWITCH_S))
 
     def try_sync(self) -> bool:
         """Makes all changes so far durable at once if the disk is fast. Returns False if `sync` has to do it."""

@@ -15,7 +15,6 @@ import codecs
 import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from aiohttp import WSMsgType, web
@@ -23,6 +22,7 @@ from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 
 from kvcluster import pb
+from kvcluster.process.thread_pool import TransientThreadPool
 from kvcluster.server.driver import Driver
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.wire import Metadata, Method, Methods, StreamHandler, parse_timeout
@@ -31,7 +31,7 @@ from kvcluster.wire import codes as grpc_codes
 PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON on a thread, because that takes milliseconds."""
-_encoder = ThreadPoolExecutor(1, "json")
+_encoder = TransientThreadPool(1, "json")
 """Only one thread, because each competes with the event loop for the interpreter. Requests of lost clients leave the queue."""
 TOO_DEEP = "the body is nested too deeply"
 MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
@@ -356,7 +356,7 @@ class Gateway:
         if answer is None:
             return _error(*call.status)
         if sum(map(len, answer)) > LARGE_BYTES:
-            encoded = await asyncio.get_running_loop().run_in_executor(_encoder, _encode_body, route, answer)
+            encoded = await _encoder.run(lambda: _encode_body(route, answer))
         else:
             encoded = _encode_body(route, answer)
         return web.Response(body=encoded, headers=ANSWER_HEADERS)

@@ -19,7 +19,6 @@ from kvcluster.configuration.config import ServerConfig, is_https, parse_url
 from kvcluster.errors import MemberRemovedError, StoppedError
 from kvcluster.member import Member, MemberConfig, MemberRecord, member_id, remove_other_members
 from kvcluster.peer import PeerSecret, TcpPeerTransport, read_secret
-from kvcluster.process.collector import Collector, no_collections
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import AuthOptions, RpcServices
 from kvcluster.security.tls import ServerTls, build_peer_client_context
@@ -66,7 +65,6 @@ class Server:
         self._peer_context: Any = None
         self._peer_secret: PeerSecret | None = None
         self._peers: TcpPeerTransport | None = None
-        self._collector = Collector()
         self._campaigning: asyncio.Future[None] | None = None
 
     @property
@@ -131,16 +129,15 @@ class Server:
             )
         elif member_config is None:
             member_config = build_member_config(config, client_urls, incarnation)
-        with no_collections():
-            storage: LogStorage
-            if folder is not None:
-                storage = folder.open_log(member_config)
-                if config.force_new_cluster:
-                    remove_other_members(member_config, storage)
-            else:
-                voters = [] if member_config.joins_cluster_id else [record.id for record in member_config.members]
-                storage = MemoryStorage(voters)
-            member = Member(member_config, storage)
+        storage: LogStorage
+        if folder is not None:
+            storage = folder.open_log(member_config)
+            if config.force_new_cluster:
+                remove_other_members(member_config, storage)
+        else:
+            voters = [] if member_config.joins_cluster_id else [record.id for record in member_config.members]
+            storage = MemoryStorage(voters)
+        member = Member(member_config, storage)
         self._driver = Driver(member, storage, tick_s=member_config.tick_ms / 1000)
         await self._start_peers(member_config, folder.log_id if folder else incarnation)
         services = RpcServices(
@@ -162,7 +159,6 @@ class Server:
             await self._start_grpcio(services, sockets)
         else:
             await self._start_listener(services, sockets)
-        self._collector.start()
 
     async def _start_listener(self, services: RpcServices, sockets: list[socket.socket]) -> None:
         config = self.config
@@ -292,7 +288,6 @@ class Server:
             await self._listener.stop()
         if self._grpcio is not None:
             await self._grpcio.stop()  # type: ignore[attr-defined]
-        self._collector.stop()
         if self._folder is not None:
             if self._driver is not None and self._driver.disk is not None:
                 await self._driver.disk.stop()

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from aiohttp import web
-from prometheus_client import REGISTRY, CollectorRegistry, generate_latest
+from prometheus_client import PROCESS_COLLECTOR, CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -96,7 +96,7 @@ class Monitoring:
                 {(state,): count for state, count in states.items()},
             ),
             _gauge("kubernetes_build_info", "The version.", ("git_version",), {(KUBELET_VERSION,): 1}),
-            more=generate_latest(REGISTRY),
+            *PROCESS_COLLECTOR.collect(),
         )
 
     async def _describe_containers(self) -> web.Response:
@@ -164,7 +164,7 @@ class _Collected(Collector):
         return self._metrics
 
 
-def _respond(*metrics: Metric, more: bytes = b"") -> web.Response:
+def _respond(*metrics: Metric) -> web.Response:
     registry = CollectorRegistry()
     registry.register(_Collected(metrics))
-    return web.Response(body=generate_latest(registry) + more, headers={"Content-Type": CONTENT_TYPE})
+    return web.Response(body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE})

@@ -6,10 +6,10 @@ threads run, too (yaml_reader.py). There are only two threads, because they comp
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import ParamSpec, TypeVar
+
+from kvcluster.process.thread_pool import TransientThreadPool
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -17,7 +17,7 @@ T = TypeVar("T")
 LARGE_BYTES = 64 * 1024
 """JSON of this size is decoded and checked in a few milliseconds."""
 
-_threads = ThreadPoolExecutor(2, thread_name_prefix="large-object")
+_threads = TransientThreadPool(2, "large-object")
 
 
 def yaml_weight(body: bytes) -> int:
@@ -29,4 +29,4 @@ async def offload(size_bytes: int, function: Callable[P, T], *arguments: P.args,
     """Calls the function; in a thread if size_bytes is more than LARGE_BYTES."""
     if size_bytes <= LARGE_BYTES:
         return function(*arguments, **named)
-    return await asyncio.get_running_loop().run_in_executor(_threads, lambda: function(*arguments, **named))
+    return await _threads.run(lambda: function(*arguments, **named))

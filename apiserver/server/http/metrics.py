@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from prometheus_client import REGISTRY, CollectorRegistry, generate_latest
+from prometheus_client import PROCESS_COLLECTOR, CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -93,4 +93,5 @@ def render_metrics(requests: RequestCounts, in_flight: InFlight, registry: Regis
     """The metrics of one server, and those of the process (CPU, memory, files)."""
     own = CollectorRegistry()
     own.register(ServerCollector(requests, in_flight, registry))
-    return generate_latest(own) + generate_latest(REGISTRY)
+    own.register(PROCESS_COLLECTOR)
+    return generate_latest(own)

@@ -16,7 +16,16 @@ from apiserver.objects.meta import Object, deep_copy, split_api_version
 from apiserver.server.registry.conversion import Call, convert_by_webhook
 from apiserver.server.registry.stored_messages import convert_stored
 from apiserver.server.registry.writers import Writers
-from apiserver.server.storage import NEWEST, ObjectStore, Page, PageRequest, Stored, StoreWatch, WatchCache
+from apiserver.server.storage import (
+    NEWEST,
+    ObjectStore,
+    Page,
+    PageRequest,
+    Stored,
+    StoreWatch,
+    WatchCache,
+    forget_parts,
+)
 from kvcluster.client import Client
 from kvcluster.timing.clock import Clock
 
@@ -70,6 +79,7 @@ class ServedResources:
         for cache in self._caches.values():
             await cache.stop()
         await self._store_watch.stop()
+        forget_parts()
 
     def store(self, resource: Resource) -> ObjectStore:
         """Raises NotFound if the catalog no longer has the resource."""
@@ -225,6 +235,7 @@ class ServedResources:
         Returns when the watched resources are listed again. The others are listed when they are needed.
         """
         self.writers.clear()
+        forget_parts()
         watched = {prefix: cache for prefix, cache in self._caches.items() if len(cache.watches)}
         await self._store_watch.restart()
         results = await asyncio.gather(*(cache.start() for cache in watched.values()), return_exceptions=True)

@@ -11,6 +11,7 @@ compaction       removes the old history of the store
 """
 
 from apiserver.server.storage.compaction import compact_regularly
+from apiserver.server.storage.interning import forget_parts
 from apiserver.server.storage.object_store import (
     UNCERTAIN_ERRORS,
     ObjectStore,

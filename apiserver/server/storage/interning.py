@@ -22,6 +22,12 @@ _strings: dict[str, str] = {}
 _NOTHING: dict[Any, Any] = {}
 
 
+def forget_parts() -> None:
+    """Frees what is remembered, when a server drops its objects. Other servers in the process only share less for a while."""
+    _known.clear()
+    _strings.clear()
+
+
 def copy_parts(obj: Any, former: Any = None, original: Any = None, level: int = 0) -> Any:
     """A copy of a decoded object, or of a part of it. What equals a part of an earlier copy is shared with it.
 

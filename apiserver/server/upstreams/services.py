@@ -8,8 +8,8 @@ Source of the texts: Kubernetes apiserver/pkg/util/proxy.
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable, Iterator
+from random import SystemRandom
 from typing import NamedTuple, Protocol
 from urllib.parse import urlsplit
 
@@ -103,7 +103,7 @@ class ServiceAddresses:
         ready = list(_ready(own, ports[0].get("name", ""))) if ports else []
         if not ready:
             raise service_unavailable(f'no endpoints available for service "{name}"')
-        endpoint, number = random.choice(ready)  # as in kube-apiserver
+        endpoint, number = SystemRandom().choice(ready)  # as in kube-apiserver
         host = endpoint["addresses"][0]
         found = Upstream(
             f"{scheme}://[{host}]:{number}" if ":" in host else f"{scheme}://{host}:{number}", f"{name}.{namespace}.svc"

@@ -38,7 +38,6 @@ async def count_events(client: Client, name: str) -> int:
 def find_decoded(name: str) -> list[dict[str, Any]]:
     """All objects in this process's memory whose names begin with `name`: pods, and events about them."""
     gc.collect()
-    gc.unfreeze()  # a running store excludes old objects from garbage collection (kvcluster/process/collector.py)
     objects = [each for each in gc.get_objects() if type(each) is dict and type(each.get("metadata")) is dict]
     return [obj for obj in objects if str(obj["metadata"].get("name", "")).startswith(name)]
 

@@ -278,7 +278,7 @@ async def test_a_reset_frees_the_old_members():
 
 @pytest.mark.pure
 async def test_members_frozen_by_the_garbage_collector_are_freed_after_some_resets():
-    async with AsyncCluster() as cluster:
+    async with AsyncCluster(tune_gc=True) as cluster:
         before = weakref.ref(cluster.member(0))
         gc.freeze()
         for _ in range(MAX_FROZEN_BYTES // MEMBER_BYTES + 1):

@@ -20,6 +20,7 @@ from __future__ import annotations
 import array
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -251,6 +252,8 @@ def main() -> None:
     """Started with the numbers of the two sockets as arguments, and "has-mounts" if it has a mount namespace of its own."""
     numbers = [*map(int, sys.argv[1:3])]
     close_others(*numbers)
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # for all pods, and inherited by them
     requests, sockets = (socket.socket(fileno=number) for number in numbers)
     for given in (requests, sockets):
         given.set_inheritable(False)

@@ -31,7 +31,6 @@ from apiserver.nodes.runtimes.inside.keeper import MAX_MESSAGE_BYTES
 from apiserver.nodes.runtimes.inside.program import Program
 from apiserver.nodes.runtimes.requirements import search_path
 from apiserver.protocols.forwarding import connect_socket
-from kvcluster.process.listening import allow_many_files
 from kvcluster.process.private_folder import private_paths, remove_folder
 
 POD_RANGE = IPv4Network("10.244.0.0/16")
@@ -108,7 +107,6 @@ class NodeNamespace:
 
     async def start(self) -> None:
         """Raises NamespacesRefusedError."""
-        allow_many_files()  # each container needs a few
         self._requests, requests = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._sockets, sockets = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ready = self._expect_result()

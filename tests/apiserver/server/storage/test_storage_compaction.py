@@ -27,7 +27,6 @@ MAX_LEFT = 2 * GROUP
 
 def count_deleted() -> int:
     """The versions of deleted ConfigMaps that the store or the API server keeps in memory."""
-    gc.unfreeze()  # a running store excludes old objects from garbage collection (kvcluster/process/collector.py)
     kinds = ("KeyValue", "Stored")
     kept = [each for each in gc.get_objects() if type(each).__name__ in kinds and hasattr(each, "key")]
     return sum(each.key.startswith(DELETED) for each in kept)
@@ -35,7 +34,6 @@ def count_deleted() -> int:
 
 def count_lists() -> int:
     """The complete lists that the API server keeps, with up to 32 MB of encoded parts each."""
-    gc.unfreeze()  # see above
     return sum(type(each) is SharedParts for each in gc.get_objects())
 
 

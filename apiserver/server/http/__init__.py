@@ -7,7 +7,8 @@ time_limits              of requests
 pipeline                 the steps that every request passes, and the choice of its handler
 requests, responses      a request and what it asks for; responses with objects, lists and errors
 long_lists               lists that are encoded while they are sent
-access                   authentication, authorization and limits
+access                   authentication and authorization
+in_flight                limits of concurrent requests, and the seats reserved for Leases and components
 objects                  the handlers of stored objects
 query, bodies            parameters and bodies of requests
 media                    the format that the client asks for
@@ -23,7 +24,7 @@ No module here knows a kind by name: package `subresources` has the handlers of 
 
 from typing import TYPE_CHECKING
 
-from apiserver.server.http.access import InFlight, authorization_request, authorize, selected
+from apiserver.server.http.access import authorization_request, authorize, selected
 from apiserver.server.http.bodies import (
     patch_options,
     patch_type,
@@ -34,6 +35,7 @@ from apiserver.server.http.bodies import (
     write_options,
 )
 from apiserver.server.http.discovery import openapi_v2_response
+from apiserver.server.http.in_flight import InFlight
 from apiserver.server.http.media import PROTOBUF, ResponseFormat
 from apiserver.server.http.objects import Handlers
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve

@@ -1,8 +1,4 @@
-"""Checks that a request has to pass before it is served.
-
-admit       authenticates and authorizes a request; on a server without access control, refuses requests of foreign web pages
-InFlight    limits how many requests are served at once
-"""
+"""Authenticates and authorizes requests. A server without access control rejects those of foreign web pages."""
 
 from __future__ import annotations
 
@@ -11,15 +7,12 @@ from collections.abc import Mapping
 from functools import lru_cache
 from urllib.parse import urlsplit
 
-from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.objects.meta import parse_field_selector
 from apiserver.server.auth import (
     ALWAYS_ALLOW,
     ANONYMOUS_USER,
     IMPERSONATION,
-    LOOPBACK_USER,
-    MASTERS,
     UNSECURED_USER,
     AuthorizationRequest,
     Gate,
@@ -29,7 +22,6 @@ from apiserver.server.auth import (
     without_bearer,
 )
 from apiserver.server.http.requests import Request
-from apiserver.server.http.responses import Response
 from apiserver.server.http.sandbox import has_key
 
 NOT_FROM_PODS = (
@@ -169,62 +161,3 @@ def _is_local(host: str) -> bool:
         return True
     except ValueError:
         return name.endswith(LOCAL_SUFFIXES)
-
-
-# Requests in flight ---------------------------------------------------------------------------------------------------
-
-DEFAULTS = ApiServerConfig()
-READING, WRITING = "readOnly", "mutating"
-READING_METHODS = ("GET", "HEAD")
-
-
-class InFlight:
-    """Limits how many requests are served at once. Further ones get status 429, and the client may retry after a second.
-
-        reading    --max-requests-inflight             GET, HEAD
-        writing    --max-mutating-requests-inflight    everything else
-
-    Watches, logs, commands in pods and requests through a proxy are not counted, because they may take hours. The server's own
-    clients are always served, and so are administrators, except on a server without access control, where everybody is one.
-    Source: kube-apiserver's max-in-flight filter.
-
-    now: requests being served, by kind. dropped: requests that were refused.
-    """
-
-    def __init__(
-        self,
-        max_reading: int = DEFAULTS.max_requests_in_flight,
-        max_writing: int = DEFAULTS.max_mutating_in_flight,
-    ) -> None:
-        self.limits = {READING: max_reading, WRITING: max_writing}
-        self.now = {READING: 0, WRITING: 0}
-        self.dropped = {READING: 0, WRITING: 0}
-
-    def try_enter(self, request: Request) -> str | None:
-        """Counts the request. Returns its kind, for `leave`; "" if it need not be counted; None if there are too many."""
-        kind = READING if request.method in READING_METHODS else WRITING
-        if request.info.is_long_running:
-            return ""
-        if self.now[kind] >= self.limits[kind]:
-            if _is_exempt(request):
-                return ""
-            self.dropped[kind] += 1
-            return None
-        self.now[kind] += 1
-        return kind
-
-    def has_place(self, kind: str) -> bool:
-        return self.now[kind] < self.limits[kind]
-
-    def leave(self, kind: str) -> None:
-        if kind:
-            self.now[kind] -= 1
-
-
-def _is_exempt(request: Request) -> bool:
-    return request.user is LOOPBACK_USER or (MASTERS in request.user.groups and not request.gate.is_open)
-
-
-def too_many_requests() -> Response:
-    headers = {"Content-Type": "text/plain; charset=utf-8", "Retry-After": "1", "X-Content-Type-Options": "nosniff"}
-    return Response(429, headers, b"Too many requests, please try again later.\n")

@@ -12,7 +12,7 @@ from prometheus_client import PROCESS_COLLECTOR, CollectorRegistry, generate_lat
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from apiserver.server.http.access import InFlight
+from apiserver.server.http.in_flight import InFlight
 from apiserver.server.http.request_counts import BUCKETS_S, RequestCounts
 from apiserver.server.registry import Registry
 

@@ -20,7 +20,7 @@ from apiserver.errors import method_not_allowed, no_such_resource, too_large
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import Gate
-from apiserver.server.http.access import READING, READING_METHODS, InFlight, admit, too_many_requests, try_admit
+from apiserver.server.http.access import admit, try_admit
 from apiserver.server.http.discovery import (
     find_document,
     find_health,
@@ -28,6 +28,7 @@ from apiserver.server.http.discovery import (
     find_openid_document,
     find_root,
 )
+from apiserver.server.http.in_flight import READING, READING_METHODS, InFlight, Seat, too_many_requests
 from apiserver.server.http.objects import (
     COLLECTION_HANDLERS,
     OBJECT_HANDLERS,
@@ -138,24 +139,24 @@ class Pipeline:
             if len(request.body) > MAX_BODY_BYTES:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
             await admit(request, self._gate)
-            kind = self.in_flight.try_enter(request)
-            if kind is not None and request.unread is not None and request.method not in READING_METHODS:
-                self.in_flight.leave(kind)  # a request is not counted while its body arrives
+            seat = self.in_flight.try_enter(request)
+            if seat is not None and request.unread is not None and request.method not in READING_METHODS:
+                self.in_flight.leave(seat)  # a request is not counted while its body arrives
                 request.body = await request.unread()
-                kind = self.in_flight.try_enter(request)
+                seat = self.in_flight.try_enter(request)
         except Exception as error:
             return error_response(error, request.headers.get("accept", ""))
-        if kind is None:
+        if seat is None:
             return too_many_requests()
         if request.method in READING_METHODS:
-            return await self._answer(request, kind)
-        return await self._finish(request, kind)
+            return await self._answer(request, seat)
+        return await self._finish(request, seat)
 
-    async def _finish(self, request: Request, kind: str) -> Response:
+    async def _finish(self, request: Request, seat: Seat) -> Response:
         """Waits for a write, which is completed even if the client hangs up or its time is over: an object and the addresses that
         were reserved for it must not get out of step. The time limits of the store bound how long this takes."""
         answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        self._writes[answer] = asyncio.create_task(self._write(request, kind, answer))
+        self._writes[answer] = asyncio.create_task(self._write(request, seat, answer))
         try:
             return await answer  # like asyncio.shield, which takes twice as long
         except asyncio.CancelledError:
@@ -163,11 +164,11 @@ class Pipeline:
                 _close_unread(answer.result())
             raise
 
-    async def _write(self, request: Request, kind: str, answer: asyncio.Future[Response]) -> None:
+    async def _write(self, request: Request, seat: Seat, answer: asyncio.Future[Response]) -> None:
         agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
         write_as(request.user.name, agent, manager, request.info.subresource)
         try:
-            response = await self._answer(request, kind)
+            response = await self._answer(request, seat)
             if answer.cancelled():
                 _close_unread(response)
             else:
@@ -183,8 +184,8 @@ class Pipeline:
             _, late = await asyncio.wait(self._writes.values(), timeout=grace_s)
             await end_tasks(late)
 
-    async def _answer(self, request: Request, kind: str) -> Response:
-        """kind: what `in_flight` counts the request as."""
+    async def _answer(self, request: Request, seat: Seat) -> Response:
+        """seat: what the request occupies in `in_flight`."""
         began_s = perf_counter()
         counts = None
         try:
@@ -198,7 +199,7 @@ class Pipeline:
         except Exception as error:
             response = error_response(error, request.headers.get("accept", ""))
         finally:
-            self.in_flight.leave(kind)
+            self.in_flight.leave(seat)
         if request.warnings:
             warnings = dict.fromkeys(request.warnings)  # a write that was retried has given them twice
             response = response._replace(warnings=tuple(warnings))

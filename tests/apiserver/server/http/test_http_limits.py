@@ -9,8 +9,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from apiserver.config import ApiServerConfig
-from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
+from apiserver.server.auth import LOOPBACK_USER, MASTERS, UNSECURED_USER, User
 from apiserver.server.http import InFlight, Request
+from apiserver.server.http.in_flight import FLOW_SEATS, LEVEL_SEATS
 from tests.apiserver.server.http.conftest import CONFIGMAPS, serve
 from tests.apiserver.server.storage.conftest import FaultyKv
 
@@ -70,6 +71,74 @@ def test_administrators_are_not_limited():
     assert limits.try_enter(admin) == ""
     admin.gate = SimpleNamespace(is_open=True)
     assert limits.try_enter(admin) is None, "not limited, although everybody is an administrator on this server"
+
+
+NODE_LEASE = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n"
+OPERATOR_LEASE = "/apis/coordination.k8s.io/v1/namespaces/ops/leases/leader"
+NODE = User("system:node:n", groups=("system:nodes",))
+
+
+def put(path: str, user: User, agent: str = "") -> Request:
+    sent = Request("PUT", path, {}, {"user-agent": agent}, b"", user)
+    sent.gate = SimpleNamespace(is_open=user is UNSECURED_USER)
+    return sent
+
+
+def flood(limits: InFlight, sent: Request) -> list:
+    """Sends a request until it is rejected. Returns the seats that it has taken."""
+    return list(iter(lambda: limits.try_enter(sent), None))
+
+
+@pytest.mark.parametrize(
+    "vital",
+    [
+        put(NODE_LEASE, NODE),
+        put("/api/v1/nodes/n/status", NODE),
+        put(OPERATOR_LEASE, User("system:serviceaccount:ops:operator")),
+        put(f"{CONFIGMAPS}/a", User("system:kube-scheduler")),
+        put(f"{CONFIGMAPS}/a", User("system:serviceaccount:kube-system:job-controller")),
+        put(f"{CONFIGMAPS}/a", UNSECURED_USER, "kube-controller-manager/kvcluster/job"),
+        request(path="/readyz"),
+    ],
+)
+def test_a_flood_leaves_seats_for_leases_components_and_probes(vital: Request):
+    limits = InFlight(0, 1)
+    for number in range(LEVEL_SEATS):  # the accounts of one namespace are one client
+        for path in (f"{CONFIGMAPS}/a", NODE_LEASE, OPERATOR_LEASE):
+            flood(limits, put(path, User(f"system:serviceaccount:noisy:a{number}"), "kubelet/v1"))
+    assert limits.try_enter(vital)
+
+
+def test_a_user_agent_gets_no_reserved_seat_where_clients_are_authenticated():
+    limits = InFlight(0, 0)
+    for name in ("mallory", "system:anonymous", "system:unsecured", "kubelet"):
+        assert limits.try_enter(put("/api/v1/nodes/n/status", User(name), "kubelet/kvcluster")) is None
+
+
+def test_a_component_cannot_starve_its_own_lease_or_other_components():
+    limits = InFlight(0, 0)
+    assert len(flood(limits, put("/api/v1/nodes/n/status", NODE))) == FLOW_SEATS
+    assert limits.try_enter(put(NODE_LEASE, NODE))
+    assert limits.try_enter(put(f"{CONFIGMAPS}/a", User("system:kube-scheduler")))
+
+
+def test_reserved_seats_are_limited_and_given_back():
+    limits = InFlight(0, 0)
+    for _ in range(2):
+        seats = [seat for n in range(LEVEL_SEATS) for seat in flood(limits, put(OPERATOR_LEASE, User(f"u{n}")))]
+        assert len(seats) == LEVEL_SEATS
+        assert limits.try_enter(put(NODE_LEASE, NODE))
+        for seat in seats:
+            limits.leave(seat)
+
+
+async def test_nodes_write_their_leases_while_other_writes_get_429():
+    async with serve(ApiServerConfig(max_mutating_in_flight=0)) as http:
+        assert (await http.call("POST", CONFIGMAPS, {"metadata": {"name": "a"}}))[0] == 429
+        for number in range(FLOW_SEATS + 1):
+            lease = {"metadata": {"name": f"n{number}"}}
+            status, _, _ = await http.call("POST", NODE_LEASE.removesuffix("/n"), lease, User_Agent="kubelet/kvcluster")
+            assert status == 201
 
 
 async def test_requests_above_the_limit_get_429():

@@ -36,6 +36,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.server.traffic import FaultRule, LoggedRequest
 from kvcluster.configuration.arguments import list_arguments
+from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
 MAX_SNAPSHOTS = 100
@@ -228,7 +229,7 @@ async def serve_methods(cluster: AsyncLocalCluster) -> AsyncIterator[str]:
     await cluster.mark_first()
     methods = MethodServer(cluster)
     server = web.Server(methods.handle, access_log=None, handler_cancellation=True)
-    listener = await asyncio.get_running_loop().create_server(server, HOST, 0)
+    listener = await asyncio.get_running_loop().create_server(server, HOST, 0, backlog=BACKLOG)
     try:
         yield methods.address.url(listener.sockets[0].getsockname()[1])
     finally:

@@ -33,7 +33,7 @@ from apiserver.server.upstreams import Upstream, open_session
 from kvcluster.client import Client, TlsConfig
 from kvcluster.cluster import MemberStatus, client_status
 from kvcluster.errors import KvClusterError
-from kvcluster.process.listening import RefusingPods
+from kvcluster.process.listening import BACKLOG, RefusingPods
 
 if TYPE_CHECKING:
     from apiserver.cluster.components import Components
@@ -244,7 +244,9 @@ async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
         return web.Response(status=response.status, body=response.whole_body, content_type="application/json")
 
     server = web.Server(handle, access_log=None)
-    listener = await asyncio.get_running_loop().create_unix_server(partial(RefusingPods, server), socket)
+    listener = await asyncio.get_running_loop().create_unix_server(
+        partial(RefusingPods, server), socket, backlog=BACKLOG
+    )
     try:
         yield
     finally:

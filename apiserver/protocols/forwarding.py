@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
+from kvcluster.process.listening import BACKLOG
+
 _CHUNK_BYTES = 1 << 18
 _MAX_DATAGRAM_BYTES = 65536
 MAX_CLIENTS = 256
@@ -42,7 +44,7 @@ def open_port(host: str, port: int, protocol: str = "TCP", new_socket: NewSocket
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         opened.bind((host, port))
         if is_tcp:
-            opened.listen(128)
+            opened.listen(BACKLOG)
     except OSError:
         opened.close()
         raise
@@ -95,7 +97,7 @@ async def forward(
         with contextlib.closing(writer), contextlib.suppress(OSError):
             await carry(reader, writer, *await connect(host, port))
 
-    return await asyncio.start_server(accept, sock=opened)
+    return await asyncio.start_server(accept, sock=opened, backlog=BACKLOG)
 
 
 class _Datagrams(asyncio.DatagramProtocol):

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Protocol
 
 from apiserver.objects.meta import Object
-from kvcluster.process.listening import RefusingPods
+from kvcluster.process.listening import BACKLOG, RefusingPods
 from kvcluster.process.private_folder import PrivateFolder
 
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
@@ -77,7 +77,7 @@ class KubeletSocket:
         path = Path(self._folder.name) / SOCKET_NAME
         if self._listener is None:
             connect = partial(RefusingPods, self._connect)
-            self._listener = await asyncio.get_running_loop().create_unix_server(connect, path)
+            self._listener = await asyncio.get_running_loop().create_unix_server(connect, path, backlog=BACKLOG)
         return path
 
     def _connect(self) -> asyncio.BaseProtocol:

@@ -23,6 +23,7 @@ from kvcluster.configuration.config import parse_url
 from kvcluster.links import Links
 from kvcluster.peer.protocol import HELLO_BYTES, LENGTH, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
+from kvcluster.process.listening import BACKLOG
 from kvcluster.process.tasks import end_tasks
 
 CHUNK_BYTES = 64 * 1024
@@ -46,7 +47,7 @@ class Proxy:
             self._servers.pop(name).close()
         for name in links.routes.keys() - self._servers.keys():
             host, port = parse_url("routes", links.routes[name][0])
-            self._servers[name] = await asyncio.start_server(partial(self._serve, name), host, port)
+            self._servers[name] = await asyncio.start_server(partial(self._serve, name), host, port, backlog=BACKLOG)
         self._links = links
         self._wanted.rename(self._applied)
 

@@ -50,6 +50,7 @@ from kvcluster.peer.protocol import (
     lost_memory_text,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
+from kvcluster.process.listening import BACKLOG
 from kvcluster.timing.clock import back_off_s
 from kvcluster.timing.durations import NETWORK_LIMITS_S, Durations
 
@@ -143,7 +144,9 @@ class TcpPeerTransport:
     async def serve(self, listening: socket.socket, context: Any = None) -> None:
         """Accepts connections on a listening socket. context: an ssl.SSLContext, for TLS."""
         loop = asyncio.get_running_loop()
-        self._servers.append(await loop.create_server(lambda: _Incoming(self), sock=listening, ssl=context))
+        self._servers.append(
+            await loop.create_server(lambda: _Incoming(self), sock=listening, ssl=context, backlog=BACKLOG)
+        )
 
     def start(self) -> None:
         """Connects to all other members, so that a refusal is known at once."""

@@ -6,6 +6,7 @@ tasks           background tasks that end together
 loop_thread     an event loop in a thread, with blocking front ends
 thread_pool     threads that exit when they have no work
 listening       sockets that listen, and the limit of open files
+paced_tls       backpressure for TLS connections
 private_folder  files and folders that only this user may read, and the list of those that pods must not see
 user_files      reading files that users name
 collector       settings of Python's garbage collector

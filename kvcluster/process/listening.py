@@ -10,8 +10,14 @@ import struct
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from kvcluster.process.paced_tls import PacedTls
 
 BACKLOG = 1024
+"""How many connections may wait to be accepted; further ones are delayed or reset. Pass it to every function of asyncio that
+creates a server: each calls `listen` again, by default with 100."""
 UNSENT_BYTES = 128 * 1024
 """How much the kernel takes for each connection beyond what the network can carry at the moment. Without this limit, clients that
 do not read can use up all the memory that the machine has for TCP."""
@@ -33,6 +39,29 @@ def listen_tcp(host: str, port: int) -> socket.socket:
         listening.close()
         raise
     return listening
+
+
+async def serve_tcp(
+    build: Callable[[], asyncio.BaseProtocol],
+    listening: socket.socket,
+    tls: Any = None,
+    *,
+    handshake_s: float | None = None,
+) -> asyncio.Server:
+    """Accepts connections until the returned server is closed.
+
+    Args:
+        build: Creates the protocol of a connection.
+        listening: A socket from `listen_tcp`.
+        tls: The server's `ssl.SSLContext`, or None for connections without TLS.
+        handshake_s: Time limit of the TLS handshake, or None for that of asyncio.
+    """
+    loop = asyncio.get_running_loop()
+    if tls is None:
+        return await loop.create_server(build, sock=listening, backlog=BACKLOG)
+    return await loop.create_server(
+        partial(PacedTls, build), sock=listening, backlog=BACKLOG, ssl=tls, ssl_handshake_timeout=handshake_s
+    )
 
 
 def allow_many_files() -> None:

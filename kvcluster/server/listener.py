@@ -14,7 +14,8 @@ from typing import Any
 
 from kvcluster.configuration.config import find_socket_path, is_https, parse_url
 from kvcluster.errors import ConfigError
-from kvcluster.process.listening import BACKLOG, RefusingPods, listen_tcp
+from kvcluster.process.listening import BACKLOG, RefusingPods, listen_tcp, serve_tcp
+from kvcluster.process.paced_tls import PacedTls
 from kvcluster.process.tasks import Tasks
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
 from kvcluster.security.tls import ServerTls
@@ -139,8 +140,10 @@ class MixedServer:
     async def _serve(self, accepted: socket.socket) -> None:
         """Hands the connection to its protocol, after the TLS handshake if there is one."""
         try:
-            is_tls = await self._peek(accepted) == TLS_HANDSHAKE
-            await self._loop.connect_accepted_socket(self._factory, accepted, ssl=self._context if is_tls else None)
+            if await self._peek(accepted) == TLS_HANDSHAKE:
+                await self._loop.connect_accepted_socket(partial(PacedTls, self._factory), accepted, ssl=self._context)
+            else:
+                await self._loop.connect_accepted_socket(self._factory, accepted)
         except (OSError, TimeoutError) as error:  # ssl.SSLError is an OSError
             log.debug("lost a new connection: %s", error)
             accepted.close()
@@ -219,7 +222,7 @@ class ClientListener:
             self._servers.append(await self._loop.create_unix_server(build, sock=listening, backlog=BACKLOG))
             return url
         context = self._tls.context if is_tls and self._tls is not None else None
-        self._servers.append(await self._loop.create_server(factory, sock=listening, backlog=BACKLOG, ssl=context))
+        self._servers.append(await serve_tcp(factory, listening, context))
         return url
 
     def _tick(self) -> None:

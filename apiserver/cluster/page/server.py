@@ -7,6 +7,7 @@ from typing import Any
 
 from apiserver.client import Client
 from apiserver.cluster.secret_address import HOST, SecretAddress
+from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
 
@@ -26,7 +27,7 @@ class PageServer:
         self.url = ""
 
     async def start(self) -> None:
-        self._listener = await asyncio.get_running_loop().create_server(self._connect, HOST, 0)
+        self._listener = await asyncio.get_running_loop().create_server(self._connect, HOST, 0, backlog=BACKLOG)
         self.url = f"{self._address.url(self._listener.sockets[0].getsockname()[1])}/"
 
     async def stop(self) -> None:

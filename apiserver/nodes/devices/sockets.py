@@ -16,6 +16,7 @@ from apiserver.client import TimerClock
 from apiserver.nodes.runtimes import open_beneath, path_of, resolve_beneath
 from kvcluster.client import Channel, Endpoint, open_channel
 from kvcluster.errors import ConnectionLostError, KvClusterError, RequestTooLargeError, UnimplementedError
+from kvcluster.process.listening import BACKLOG
 from kvcluster.wire import CLIENT_LIMITS, Methods, ServerConnection, codes
 
 log = logging.getLogger(__name__)
@@ -222,7 +223,7 @@ async def serve(path: Path, methods: Methods) -> AsyncIterator[None]:
     """Serves the methods at a new socket, which replaces an old one. Raises OSError."""
     connections: set[_Connection] = set()
     server = await asyncio.get_running_loop().create_unix_server(
-        lambda: _Connection(methods, connections), sock=_bind(path)
+        lambda: _Connection(methods, connections), sock=_bind(path), backlog=BACKLOG
     )
     try:
         yield

@@ -22,7 +22,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.reports import RefusedError
 from apiserver.protocols.forwarding import is_pod
 from apiserver.protocols.kubelet_socket import ConnectionServer
-from kvcluster.process.listening import listen_tcp
+from kvcluster.process.listening import listen_tcp, serve_tcp
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -68,7 +68,7 @@ class SecurePort:
         """Serves requests until cancelled. build: creates the server. folder: for the certificate and its key."""
         context = _build_context(folder, [self._node, self._host], await self._read_authority())
         server = build(self._check)
-        listener = await asyncio.get_running_loop().create_server(server.connect, sock=self._listening, ssl=context)
+        listener = await serve_tcp(server.connect, self._listening, context)
         try:
             await asyncio.Event().wait()
         finally:

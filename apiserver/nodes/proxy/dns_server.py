@@ -21,6 +21,7 @@ from apiserver.errors import ignoring
 from apiserver.nodes.proxy.names import ClusterNames
 from apiserver.nodes.proxy.service_ports import SERVICE_NAME, SLICES, Endpoint
 from apiserver.nodes.runtimes import read_resolver
+from kvcluster.process.listening import BACKLOG
 from kvcluster.process.tasks import Tasks
 
 NAME, NAMESPACE = "kube-dns", "kube-system"
@@ -62,7 +63,7 @@ class DnsServer:
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self), sock=datagrams)
         try:
-            async with await asyncio.start_server(self._serve_connection, sock=listener):
+            async with await asyncio.start_server(self._serve_connection, sock=listener, backlog=BACKLOG):
                 await loop.create_future()
         finally:
             transport.close()

@@ -41,7 +41,7 @@ from apiserver.server.subresources import Kubelets, build_handlers, socket_of
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client
 from kvcluster.errors import KvClusterError
-from kvcluster.process.listening import listen_tcp
+from kvcluster.process.listening import listen_tcp, serve_tcp
 from kvcluster.process.tasks import end_tasks
 from kvcluster.timing.clock import Clock, SystemClock
 
@@ -174,12 +174,7 @@ class ApiServer:
             self._watches.add(API_SERVICES, "apiservices", self._aggregator.set_services)
             await self._watches.start()
             context = None if tls is None else tls.context
-            self._listener = await asyncio.get_running_loop().create_server(
-                self._connect,
-                sock=listening,
-                ssl=context,
-                ssl_handshake_timeout=None if context is None else HANDSHAKE_S,
-            )
+            self._listener = await serve_tcp(self._connect, listening, context, handshake_s=HANDSHAKE_S)
         except BaseException:
             listening.close()
             await self.stop()

@@ -16,6 +16,7 @@ from urllib.request import getproxies
 
 from apiserver.nodes.runtimes.node_network.namespace import NodeNamespace
 from apiserver.protocols.forwarding import Connect, carry, connect_for_pod
+from kvcluster.process.listening import BACKLOG
 
 _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"
@@ -59,7 +60,7 @@ async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) 
 
     listener = node.new_socket()
     listener.bind((node.address, 0))
-    server = await asyncio.start_server(accept, sock=listener)
+    server = await asyncio.start_server(accept, sock=listener, backlog=BACKLOG)
     rules = _RULES.format(inside=f"{node.pod_range}, {_SERVICE_RANGE}", port=listener.getsockname()[1])
     try:
         await node.run("nft", "-f", "-", stdin=rules.encode())
@@ -97,5 +98,5 @@ async def open_http_proxy(node: NodeNamespace, connect: Connect | None = None, *
 
     listener = node.new_socket()
     listener.bind(("127.0.0.1", 0))
-    node.servers.append(await asyncio.start_server(accept, sock=listener))
+    node.servers.append(await asyncio.start_server(accept, sock=listener, backlog=BACKLOG))
     return f"http://127.0.0.1:{listener.getsockname()[1]}"

@@ -7,6 +7,7 @@ import datetime
 import ssl
 import subprocess
 import sys
+import tracemalloc
 
 import aiohttp
 import jwt
@@ -392,3 +393,25 @@ async def test_only_an_allowed_proxy_can_name_the_user_in_headers(start, tmp_pat
     _, obj = await call(server, ADMIN_USER, "GET", path)
     assert obj["data"]["requestheader-allowed-names"] == '["front"]'
     assert obj["data"]["requestheader-client-ca-file"].encode() == proxies.certificate
+
+
+async def test_clients_that_do_not_read_a_list_get_no_copies_of_it(secure, tmp_path):
+    path, list_bytes = "/api/v1/namespaces/default/configmaps", 8_000_000
+    for number in range(8):
+        large = {"metadata": {"name": f"a{number}"}, "data": {"a": "x" * (list_bytes // 8)}}
+        await call(secure, ADMIN_USER, "POST", path, large)
+    credentials = secure.credentials
+    context = trusting(credentials.ca, Pair(credentials.certificate, credentials.key), tmp_path)
+    await call_over_socket(secure, "GET", path, context=context)  # encodes the parts that readers share
+    async with aiohttp.ClientSession(headers={"Accept-Encoding": "identity"}) as session:
+        tracemalloc.start()
+        try:
+            unread = [await session.get(secure.url + path, ssl=context) for _ in range(3)]
+            for response in unread:
+                await response.content.readexactly(1000)
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        for response in unread:
+            response.close()
+    assert peak_bytes < list_bytes

@@ -5,7 +5,7 @@
                or JOIN    like HELLO with another magic, from a new member that asks for the membership
     acceptor → CHALLENGE  its nonce                       ┐ only if the acceptor has a secret (secret.py)
     dialer   → PROOF      its nonce, HMAC(DIALER, …)      ┘
-    acceptor → WELCOME    its own incarnation; for a JOIN with the membership as JSON
+    acceptor → WELCOME    its own incarnation, and its protocol versions; for a JOIN the membership as JSON instead
                or REFUSAL with a text, then closes        + HMAC(ACCEPTOR, …, this answer), if there was a challenge
     dialer   → messages   after a MEET, the first one contains its addresses as JSON
                or PINGs   empty messages
@@ -19,6 +19,17 @@ Messages go one way, except for PONGs; the other direction has its own connectio
 each start of a member that keeps its log in memory. If a member returns with another incarnation, it has lost its vote and log.
 Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides refuse the
 connection.
+
+The dialer speaks the newest protocol version that both sides know, and sends nothing if there is none. A WELCOME without versions
+means version 1. Rules for changes, which make rolling upgrades possible (docs/store.md):
+
+- The handshake never changes, except that a WELCOME may get more bytes at its end.
+- A new message that members can do without has a first byte of FIRST_OPTIONAL_KIND or more. Members skip those they do not know.
+- Every other change raises `newest` of VERSIONS, and the dialer uses it only if the acceptor has that version.
+- A release still speaks the newest version of the release before it.
+
+    version 1   Raft and lease messages
+    version 2   PING, optional messages
 """
 
 from __future__ import annotations
@@ -34,6 +45,8 @@ MAX_MESSAGE_BYTES = 1 << 30
 LENGTH = struct.Struct(">I")
 PING = LENGTH.pack(0)
 PONG = b"\0"
+PING_VERSION = 2
+FIRST_OPTIONAL_KIND = 0x80
 
 _HELLO = struct.Struct(">8sQQQQ")
 _ANSWER = struct.Struct(">8sBQH")
@@ -45,6 +58,21 @@ ANSWER_BYTES = _ANSWER.size
 
 Addresses = tuple[tuple[str, int], ...]
 """The addresses of one member; any of them can be used."""
+
+
+class Versions(NamedTuple):
+    """The range of protocol versions that a member speaks."""
+
+    oldest: int
+    newest: int
+
+
+VERSIONS = Versions(1, 2)
+_VERSIONS = struct.Struct(">HH")
+
+
+class IncompatibleVersionError(ValueError):
+    """Two members have no protocol version in common."""
 
 
 class Hello(NamedTuple):
@@ -102,6 +130,23 @@ def decode_addresses(data: bytes) -> Addresses:
 
 def encode_welcome(incarnation: int, text: bytes = b"") -> bytes:
     return _ANSWER.pack(MAGIC, _WELCOME, incarnation, len(text)) + text
+
+
+def encode_versions(versions: Versions) -> bytes:
+    """The text of the WELCOME for a HELLO or MEET."""
+    return _VERSIONS.pack(*versions)
+
+
+def negotiate_version(own: Versions, welcome_text: bytes) -> int:
+    """The protocol version of a connection. Raises IncompatibleVersionError."""
+    other = Versions(*_VERSIONS.unpack_from(welcome_text)) if len(welcome_text) >= _VERSIONS.size else Versions(1, 1)
+    version = min(own.newest, other.newest)
+    if version < max(own.oldest, other.oldest):
+        raise IncompatibleVersionError(
+            f"it speaks versions {other.oldest} to {other.newest} of the peer protocol, and this member {own.oldest} to "
+            f"{own.newest}; upgrade by one release at a time, or stop all members and upgrade them together"
+        )
+    return version
 
 
 def encode_refusal(incarnation: int, text: str, *, is_final: bool = True) -> bytes:

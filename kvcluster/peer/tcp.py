@@ -31,14 +31,19 @@ from kvcluster.errors import KvClusterError, MemberRemovedError
 from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_message
 from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, UnprovenError, introduce
 from kvcluster.peer.protocol import (
+    FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
     LENGTH,
     MAX_MESSAGE_BYTES,
     PING,
+    PING_VERSION,
     PONG,
+    VERSIONS,
     Addresses,
     Hello,
+    IncompatibleVersionError,
     KnownIncarnations,
+    Versions,
     decode_addresses,
     decode_hello,
     encode_addresses,
@@ -46,8 +51,10 @@ from kvcluster.peer.protocol import (
     encode_hello,
     encode_join,
     encode_refusal,
+    encode_versions,
     encode_welcome,
     lost_memory_text,
+    negotiate_version,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.process.listening import BACKLOG
@@ -80,6 +87,8 @@ class PeerLimits(NamedTuple):
     retry_s: float = 0.02
     max_retry_s: float = 1.0
     handshake_s: float = HANDSHAKE_S
+    # The protocol versions that this member speaks.
+    versions: Versions = VERSIONS
 
 
 class PeerRefusedError(KvClusterError):
@@ -234,10 +243,11 @@ class TcpPeerTransport:
         self._has_proof = True
         self._doubted.pop(member_id, None)
 
-    def doubt(self, member_id: int, error: UnprovenError) -> None:
-        """The other side did not prove that it is that member. Another program may be using the port of a stopped member, so a
-        member that was accepted before ignores this. A starting member that cannot reach a majority because of it has the wrong
-        secret, and stops.
+    def doubt(self, member_id: int, error: UnprovenError | IncompatibleVersionError) -> None:
+        """The other side did not prove that it is that member, or speaks another protocol version. This is logged once.
+
+        Another process may be using the port of a stopped member, so a member that was accepted before keeps running. A starting
+        member that cannot reach a quorum because of it has the wrong secret or version, and stops.
         """
         if member_id not in self._doubted:
             log.warning("peer %x: %s", member_id, error)
@@ -326,7 +336,7 @@ class _Link:
                         *self._next_address(), ssl=self._owner.client_context
                     )
                     try:
-                        await self._greet(reader, writer)
+                        version = await self._greet(reader, writer)
                     except BaseException:
                         writer.close()
                         raise
@@ -337,11 +347,11 @@ class _Link:
                 self.is_up.set()
                 self._owner.reachable(self._peer)
                 failures = 0
-                await self._measure(reader)
+                await (self._measure(reader) if version >= PING_VERSION else reader.read(1))
             except PeerRefusedError as refusal:
                 self._owner.failed(refusal)
                 return
-            except UnprovenError as error:
+            except (UnprovenError, IncompatibleVersionError) as error:
                 self._owner.doubt(self._peer, error)
             except (OSError, TimeoutError, asyncio.IncompleteReadError, ValueError) as error:
                 log.debug("peer %x: %s", self._peer, error)
@@ -385,7 +395,8 @@ class _Link:
         self._attempt += 1
         return self.addresses[self._attempt % len(self.addresses)]
 
-    async def _greet(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _greet(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
+        """Does the handshake. Returns the protocol version of the connection."""
         owner = self._owner
         is_meeting, self._is_unknown = self._is_unknown, False
         hello = encode_hello(Hello(owner.cluster_id, owner.member_id, self._peer, owner.incarnation, is_meeting))
@@ -398,9 +409,11 @@ class _Link:
             raise ValueError(text)
         if not owner.incarnations.matches(self._peer, answer.incarnation):
             raise ValueError(lost_memory_text(self._peer))
+        version = negotiate_version(owner.limits.versions, said)
         owner.trust(self._peer)
         if is_meeting:
             writer.write(encode_addresses(owner.addresses))
+        return version
 
     def cancel(self) -> None:
         """Ends the link: the member was removed."""
@@ -514,7 +527,7 @@ class _Incoming(asyncio.Protocol):
             self._refuse(lost_memory_text(hello.sender), is_proved=True)
         else:
             self._stop_timer()
-            self._write(self._proved(encode_welcome(owner.incarnation)))
+            self._write(self._proved(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))
             self._is_welcome = True
             self._is_meeting = hello.is_meeting
             self.sender = hello.sender
@@ -563,11 +576,10 @@ class _Incoming(asyncio.Protocol):
             if self._is_meeting:
                 self._is_meeting = False
                 self._owner.meet(self.sender, decode_addresses(data))
-                at = end
-                continue
-            message = decode_peer_message(data)
-            if message.sender != self.sender or message.to != self._owner.member_id:
-                raise ValueError(f"member {self.sender:x} sent a message of {message.sender:x} to {message.to:x}")
-            self._owner.deliver(message)
+            elif data[0] < FIRST_OPTIONAL_KIND:
+                message = decode_peer_message(data)
+                if message.sender != self.sender or message.to != self._owner.member_id:
+                    raise ValueError(f"member {self.sender:x} sent a message of {message.sender:x} to {message.to:x}")
+                self._owner.deliver(message)
             at = end
         del buffer[:at]

@@ -12,15 +12,28 @@ from typing import Any
 import pytest
 
 from kvcluster.errors import ConfigError
-from kvcluster.member import LeaseRequest
+from kvcluster.member import LeaseRequest, encode_peer_message
 from kvcluster.peer import PeerLimits, PeerRefusedError, PeerSecret, TcpPeerTransport, ask_membership, read_secret, tcp
-from kvcluster.peer.protocol import ANSWER_BYTES, HELLO_BYTES, LENGTH, Hello, encode_hello, encode_join, encode_welcome
+from kvcluster.peer.protocol import (
+    ANSWER_BYTES,
+    FIRST_OPTIONAL_KIND,
+    HELLO_BYTES,
+    LENGTH,
+    VERSIONS,
+    Hello,
+    Versions,
+    encode_hello,
+    encode_join,
+    encode_versions,
+    encode_welcome,
+)
 from kvcluster.raft import Entry, EntryType, Message, MessageType
 from kvcluster.timing.durations import Durations
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 CLUSTER = 0xC1
+WELCOME_BYTES = ANSWER_BYTES + len(encode_versions(VERSIONS))
 
 
 class Member:
@@ -213,7 +226,59 @@ async def test_a_member_that_sends_no_valid_address_is_not_met(net: Net, address
     await net.start(1)
     reader, writer = await net.dial(1)
     writer.write(encode_hello(Hello(CLUSTER, 9, 1, 1, is_meeting=True)) + LENGTH.pack(len(addresses)) + addresses)
-    assert len(await reader.read()) == ANSWER_BYTES
+    assert len(await reader.read()) == WELCOME_BYTES
+    writer.close()
+
+
+async def test_members_of_consecutive_releases_exchange_messages(net: Net):
+    one = await net.start(1)
+    net.limits = net.limits._replace(versions=Versions(VERSIONS.newest, VERSIONS.newest + 1))
+    two = await net.start(2)
+    await exchange(one, two, append(1, 2))
+    await exchange(two, one, append(2, 1))
+
+
+async def test_a_member_of_protocol_version_1_is_sent_no_ping(net: Net):
+    """Its WELCOME has no versions, and it closes the connection when it receives a PING."""
+    received: asyncio.Queue[bytes] = asyncio.Queue()
+    expected = encode_peer_message(append(1, 2))
+
+    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readexactly(HELLO_BYTES)
+        writer.write(encode_welcome(7))
+        received.put_nowait(await reader.readexactly(LENGTH.size + len(expected)))
+        writer.close()
+
+    async with await asyncio.start_server(accept, sock=net.sockets.pop(2)):
+        one = await net.start(1)
+        await one.transport.connected(2)
+        one.transport.send([append(1, 2)])
+        assert await received.get() == LENGTH.pack(len(expected)) + expected
+
+
+async def test_a_member_without_a_common_protocol_version_stops_and_the_others_continue(caplog):
+    net = Net(3)
+    one, two = await net.start(1), await net.start(2)
+    await exchange(one, two, append(1, 2))
+    await exchange(two, one, append(2, 1))
+    net.limits = net.limits._replace(versions=Versions(8, 9))
+    three = await net.start(3)
+    assert "of the peer protocol, and this member 8 to 9; upgrade by one release" in str(await three.refusal)
+    for _ in range(3):
+        assert await one.unreachable.get() == 3
+    assert sum(message.startswith("peer 3: it speaks versions 8 to 9") for message in caplog.messages) in (1, 2)
+    assert not (one.refusal.done() or two.refusal.done())
+    await exchange(one, two, append(1, 2))
+    for member in net.members:
+        await member.transport.stop()
+
+
+async def test_unknown_optional_messages_are_skipped(net: Net):
+    one = await net.start(1)
+    _, writer = await net.dial(1)
+    messages = [bytes([FIRST_OPTIONAL_KIND]) + b"of a newer release", encode_peer_message(append(2, 1))]
+    writer.write(encode_hello(Hello(CLUSTER, 2, 1, 5)) + b"".join(LENGTH.pack(len(data)) + data for data in messages))
+    assert await one.inbox.get() == append(2, 1)
     writer.close()
 
 
@@ -253,7 +318,7 @@ async def test_invalid_data_closes_only_its_own_connection(net: Net, data: bytes
     one = await net.start(1)
     reader, writer = await net.dial(1)
     writer.write(data)
-    assert len(await reader.read()) in (0, ANSWER_BYTES)
+    assert len(await reader.read()) in (0, WELCOME_BYTES)
     writer.close()
     assert one.inbox.empty()
     two = await net.start(2, incarnation=5)
@@ -476,7 +541,9 @@ async def test_a_proof_is_valid_for_one_connection_only(net: Net):
     challenge = (await reader.readexactly(ANSWER_BYTES + 32))[ANSWER_BYTES:]
     proof = nonce + SECRET.prove(b"dialer  ", hello, challenge, nonce)
     writer.write(proof)
-    assert (await reader.readexactly(ANSWER_BYTES)) == encode_welcome(one.transport.incarnation)
+    assert await reader.readexactly(WELCOME_BYTES) == encode_welcome(
+        one.transport.incarnation, encode_versions(VERSIONS)
+    )
     writer.close()
     reader, writer = await net.dial(1)
     writer.write(hello + proof)

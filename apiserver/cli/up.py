@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import kvcluster
-from apiserver.cli.addresses import Addresses
+from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.clusters import KUBECONFIG
 from apiserver.cli.options import UpOptions, with_tls
@@ -51,6 +51,7 @@ from kvcluster.client import TlsConfig
 from kvcluster.configuration.settings import arguments_of
 from kvcluster.process.child import end_with_stdin
 from kvcluster.process.private_folder import PrivateFolder, is_locked, keep_private, try_lock, write_private_file
+from kvcluster.process.user_files import read_text_file
 from kvcluster.terminal import say
 from kvcluster.timing.steerable_clock import SteerableClock
 
@@ -213,6 +214,20 @@ async def _bring_up(
                     path.unlink(missing_ok=True)
 
 
+def _remove_stale_ready_file(path: Path) -> None:
+    """Removes the ready file of a run that was killed, or an empty file. Raises UsageError for every other file."""
+    if not path.exists():
+        return
+    if is_locked(path):
+        raise UsageError(f"--ready-file {path}: a cluster that is running uses it; name another file")
+    try:
+        if content := read_text_file(path).strip():
+            parse_addresses(content)
+    except (OSError, ValueError, TypeError, KeyError):
+        raise UsageError(f"--ready-file {path}: it exists and is not a ready file; name another file") from None
+    path.unlink()
+
+
 def run_up(options: UpOptions, log_level: str) -> int:
     """Runs `apiserver up`. Returns the exit code."""
     if options.has_processes and (options.time != "real" or options.seed is not None or options.test_api):
@@ -241,11 +256,7 @@ def run_up(options: UpOptions, log_level: str) -> int:
 
     async def command() -> None:
         if options.ready_file is not None:
-            if is_locked(options.ready_file):
-                raise UsageError(
-                    f"--ready-file {options.ready_file}: a cluster that is running uses it; name another file"
-                )
-            options.ready_file.unlink(missing_ok=True)  # of a run that was killed
+            _remove_stale_ready_file(options.ready_file)
         with PrivateFolder() as private, ExitStack() as turn:
             wanted = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
             kubeconfig = wanted.absolute()

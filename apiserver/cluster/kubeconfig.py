@@ -73,7 +73,10 @@ def _may_replace(content: bytes) -> bool:
         known = yaml.safe_load(content)
     except yaml.YAMLError:
         return False
-    return isinstance(known, dict) and known.get("current-context") == NAME
+    if not isinstance(known, dict) or known.get("current-context") != NAME:
+        return False
+    sections = [known.get(section) for section in ("clusters", "users", "contexts")]
+    return all(isinstance(entries, list) and len(entries) == 1 for entries in sections)  # nothing was merged into it
 
 
 def free_kubeconfig(path: Path) -> Path:

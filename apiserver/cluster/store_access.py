@@ -83,7 +83,8 @@ class StoreAccess:
     def close(self) -> None:
         """Removes temporary files, and sockets of members that were killed. May be called twice."""
         for path in self.sockets:
-            path.unlink(missing_ok=True)
+            if path.is_socket():
+                path.unlink(missing_ok=True)
         self.sockets = []
         if self._private is not None:
             self._private.cleanup()

@@ -22,7 +22,7 @@ from kvcluster.errors import KvClusterError
 from kvcluster.process.private_folder import drafts_of, keep_private, write_private_file
 
 SECRET_BYTES = 32
-LOGS = ("m[0-9]*.log", "proxy.log", "apiserver.log")
+LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log", "proxy.log", "apiserver.log")
 """Patterns of the logs that clusters write. The folder may contain logs of other programs."""
 
 
@@ -83,6 +83,8 @@ class StateFolder:
 
     def _claim_file(self) -> MemberProcess | None:
         left: MemberProcess | None = None
+        if not self._file.exists():
+            self._check_unused()
         for _ in range(2):
             try:
                 with self._file.open("x") as file:
@@ -106,6 +108,12 @@ class StateFolder:
                 self._file.unlink(missing_ok=True)  # left over from a cluster that has ended
         raise ClusterError(f"state folder {self.path}: another command is using it")
 
+    def _check_unused(self) -> None:
+        """Raises ClusterError if the directory has a file that a cluster would replace or remove, and that no cluster wrote."""
+        for path in (self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self.restored_dir):
+            if path.exists():
+                raise ClusterError(f"{path} exists and belongs to no cluster; move it, or name another --state-dir")
+
     def starter(self) -> tuple[int, str]:
         """pid and start time of the program that is starting a cluster here; pid 0 if there is none."""
         state = self._read()
@@ -118,7 +126,7 @@ class StateFolder:
             return {}
         except (OSError, ValueError) as cause:
             raise ClusterError(f"{self._file} cannot be read ({cause}); remove it if no cluster is running") from cause
-        if not isinstance(state, dict):
+        if not isinstance(state, dict) or (state and "members" not in state):
             raise ClusterError(f"{self._file} is not a cluster's state; remove it if no cluster is running")
         return state
 
@@ -173,9 +181,9 @@ class StateFolder:
         logs = [path for pattern in LOGS for path in self.path.glob(pattern)]
         files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
         drafts = [draft for file in files for draft in drafts_of(file)]
-        for path in (*logs, *drafts, *files):
-            path.unlink(missing_ok=True)
         shutil.rmtree(self.restored_dir, ignore_errors=True)
+        for path in (*logs, *drafts, *files):  # cluster.json goes last: it says that the others are ours
+            path.unlink(missing_ok=True)
         try:
             self.path.rmdir()
         except OSError:

@@ -7,6 +7,7 @@ Source of names and limits: kube-apiserver's --audit-log-* flags.
 
 from __future__ import annotations
 
+import glob
 import logging
 import sys
 import time
@@ -22,6 +23,8 @@ log = logging.getLogger(__name__)
 
 MAX_WAITING_BYTES = 64 * 1024 * 1024
 """Limit of the lines that wait for a slow disk; further ones are lost."""
+_STAMP_GLOB = "0000-00-00T00-00-00.000000".replace("0", "[0-9]")
+"""Matches the time in the names of rotated logs, and none of the user's files beside them."""
 DAY_S = 86_400
 
 
@@ -84,7 +87,9 @@ class LogFile:
         keep_private(full)
         path.rename(full)
         self._open(path)
-        old = sorted(path.parent.glob(f"{path.stem}-*T*{path.suffix}"), reverse=True)
+        old = sorted(
+            path.parent.glob(f"{glob.escape(path.stem)}-{_STAMP_GLOB}{glob.escape(path.suffix)}"), reverse=True
+        )
         oldest_s = time.time() - self._config.max_age_days * DAY_S if self._config.max_age_days else 0.0
         for number, each in enumerate(old):
             if each.stat().st_mtime < oldest_s or 0 < self._config.max_backups <= number:

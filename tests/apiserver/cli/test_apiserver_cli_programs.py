@@ -12,12 +12,15 @@ from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
+import pytest
 import yaml
 
 import kvcluster
+from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from apiserver.cluster import ObjectCommands
 from apiserver.objects.kinds.core.pod_row import pod_status
+from kvcluster.client import TlsConfig
 from tests.apiserver.cli.processes import ROOT, start
 from tests.waiting import WAIT_S
 
@@ -64,7 +67,7 @@ def ready_nodes(kubeconfig: str) -> list[str]:
 
 async def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
     ready_file = tmp_path / "ready.json"
-    ready_file.write_text("from an earlier run that was killed")
+    ready_file.write_text(Addresses("http://killed", [], TlsConfig(), "", 1, "", "").to_json())
     flags = ("--nodes", "2", "--time", "manual", "--seed", "7", "--ready-file", str(ready_file))
     async with up(tmp_path, *flags) as (process, found):
         assert found["pid"] == process.pid
@@ -78,6 +81,17 @@ async def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
         assert (process.returncode, out, err) == (0, b"", b"")
     assert not has_files(found)
     assert not ready_file.exists()
+
+
+MERGED = "{current-context: kvcluster, clusters: [{name: kvcluster}, {name: production}], users: [{}], contexts: [{}]}"
+
+
+@pytest.mark.parametrize(("flag", "content"), [("--ready-file", "kind: Deployment"), ("--kubeconfig", MERGED)])
+async def test_up_does_not_replace_a_file_of_the_user(tmp_path: Path, flag: str, content: str):
+    (tmp_path / "mine").write_text(content)
+    code, _, err = await run(tmp_path, "up", "--json", "--nodes", "0", flag, str(tmp_path / "mine"))
+    assert code != 0 and "name another file" in err
+    assert (tmp_path / "mine").read_text() == content
 
 
 async def test_a_reset_restores_the_objects_that_up_has_applied(tmp_path: Path):

@@ -274,6 +274,15 @@ async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
         await end_cluster(StateFolder(folder))
 
 
+@pytest.mark.parametrize("name", ["cluster.json", "links.json", "restored/notes.txt"])
+async def test_a_state_directory_with_files_of_the_user_is_rejected(tmp_path: Path, name: str):
+    (tmp_path / name).parent.mkdir(exist_ok=True)
+    (tmp_path / name).write_text('{"mine": true}')
+    with pytest.raises(ClusterError, match=name.partition("/")[0]):
+        await ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path).start()
+    assert (tmp_path / name).read_text() == '{"mine": true}'
+
+
 PROGRAM = """
 import asyncio, sys
 from pathlib import Path

@@ -95,9 +95,11 @@ async def test_events_have_the_fields_of_kubernetes(events: list[dict]):
 
 def test_large_files_are_rotated_and_old_ones_are_deleted(tmp_path: Path):
     log = LogFile(AuditConfig(str(tmp_path / "audit.log"), max_size_mb=1, max_backups=2))
+    (users := tmp_path / "audit-1-TODO.log").write_text("not a rotated log")
     for number in range(5):
         log.write(b"%d" % number * (600 << 10) + b"\n")
     log.close()
+    users.unlink()  # it is still there
     files = sorted(tmp_path.iterdir())
     assert [file.read_bytes()[:1] for file in files] == [b"2", b"3", b"4"]
     assert files[-1].name == "audit.log" and files[0].name.startswith("audit-2")

@@ -20,7 +20,9 @@ class AccessConfig(NamedTuple):
     """
 
     tls: Annotated[bool, Flag("Serve HTTPS, with a certificate that is generated at the start.")] = False
-    cert_dir: Annotated[str, Flag("Folder for generated certificates and keys. Default: they are not kept.")] = ""
+    cert_dir: Annotated[
+        str, Flag("Directory of certificates and keys; missing ones are generated. Default: in memory.")
+    ] = ""
     tls_cert_file: Annotated[str, Flag("Certificate file (PEM) for serving HTTPS.")] = ""
     tls_private_key_file: Annotated[str, Flag("Private key file for --tls-cert-file.")] = ""
     tls_min_version: Annotated[

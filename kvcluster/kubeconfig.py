@@ -5,7 +5,8 @@ up connecting to the user's production cluster. A missing or invalid file raises
 is expected.
 
 Supported: contexts, http and https servers, CA certificates and client certificates (file or data), insecure-skip-tls-verify,
-bearer tokens (value or file), and exec plugins, which are run once: the client has to be created again when their token expires.
+tls-server-name, bearer tokens (value or file), and exec plugins, which are run once: the client has to be created again when
+their token expires.
 Refused: auth providers, passwords and impersonation (`as`), because without them the client would connect as somebody else.
 Source of the format: client-go tools/clientcmd/api/v1 and pkg/apis/clientauthentication/v1.
 """
@@ -18,12 +19,12 @@ import json
 import os
 import ssl
 import subprocess
-import tempfile
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from kvcluster.process.private_folder import keep_private
 from kvcluster.process.user_files import read_file, read_text_file
+from kvcluster.security.trust import build_client_context, load_certificate
 
 PLUGIN_S = 60.0
 """How long an exec plugin may take."""
@@ -79,7 +80,7 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
         return Kubeconfig(server, token, None, namespace)
     authority = _bytes(file, of_cluster, cluster, "certificate-authority")
     certificate, key = _bytes(file, of_user, user, "client-certificate"), _bytes(file, of_user, user, "client-key")
-    tls = _trust(of_cluster, authority, bool(cluster.get("insecure-skip-tls-verify")))
+    tls = _trust(of_cluster, authority, cluster)
     if bool(certificate) != bool(key):
         missing = "client-certificate" if key else "client-key"
         raise KubeconfigError(f"{of_user}: {missing} is missing; a certificate and its key come together")
@@ -192,25 +193,18 @@ def _bytes(file: Path, where: str, entry: dict[str, Any], field: str) -> bytes:
         raise KubeconfigError(f"{where}: {field} {entry[field]}: {error.strerror or error}") from error
 
 
-def _trust(where: str, authority: bytes, insecure: bool) -> ssl.SSLContext:
+def _trust(where: str, authority: bytes, cluster: dict[str, Any]) -> ssl.SSLContext:
+    server_name = str(cluster.get("tls-server-name") or "")
     try:
-        context = ssl.create_default_context(cadata=authority.decode("ascii") if authority else None)
-    except (ssl.SSLError, UnicodeDecodeError, ValueError) as error:
+        return build_client_context(
+            authority, verifies=not cluster.get("insecure-skip-tls-verify"), server_name=server_name
+        )
+    except ValueError as error:
         raise KubeconfigError(f"{where}: certificate-authority is not a PEM certificate: {error}") from error
-    if insecure:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    return context
 
 
 def _load_pair(context: ssl.SSLContext, where: str, certificate: bytes, key: bytes) -> None:
-    # The ssl module reads certificates from files only. This one is readable for its owner only, and deleted afterwards.
-    handle, name = tempfile.mkstemp(suffix=".pem")
     try:
-        with os.fdopen(handle, "wb") as out:
-            out.write(certificate + b"\n" + key)
-        context.load_cert_chain(name)
-    except (ssl.SSLError, OSError) as error:
+        load_certificate(context, certificate + b"\n" + key)
+    except OSError as error:  # ssl.SSLError is one
         raise KubeconfigError(f"{where}: client-certificate and client-key do not load: {error}") from error
-    finally:
-        os.unlink(name)

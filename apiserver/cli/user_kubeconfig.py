@@ -10,7 +10,8 @@ import yaml
 from apiserver.cli.running import fail
 from apiserver.cluster import build_kubeconfig, write_kubeconfig
 from apiserver.server import Credentials
-from kvcluster.security.pki import PkiError, find_pair, issue_client
+from apiserver.server.assembly import CertDir
+from kvcluster.security.pki import PkiError, issue_client
 
 
 def run_kubeconfig(server: str, cert_dir: Path, user: str, groups: list[str], out: Path | None) -> int:
@@ -18,13 +19,15 @@ def run_kubeconfig(server: str, cert_dir: Path, user: str, groups: list[str], ou
     if not server.startswith("https://"):
         return fail(f"--server {server}: client certificates need an https:// URL", 2)
     try:
-        authority = find_pair(cert_dir, "ca")
+        authority = CertDir(cert_dir).find_ca()
         if authority is None:
             return fail(
                 f"--cert-dir {cert_dir}: there is no ca.crt with its ca.key; start the API server with --cert-dir", 2
             )
         issued = issue_client(authority, user, groups, for_kubeconfig=True)
-        credentials = Credentials(authority.certificate, certificate=issued.certificate, key=issued.key)
+        credentials = Credentials(
+            CertDir(cert_dir).ca_bundle(authority), certificate=issued.certificate, key=issued.key
+        )
         if out is None:
             yaml.safe_dump(build_kubeconfig(server.rstrip("/"), credentials), sys.stdout, sort_keys=False)
         else:

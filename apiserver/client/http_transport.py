@@ -13,6 +13,7 @@ from apiserver.client.transport import Answer, LineStream, Pairs
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
 from kvcluster.kubeconfig import Kubeconfig
+from kvcluster.security.trust import build_client_context
 
 USER_AGENT = "kvcluster-apiserver/0.1"
 REQUEST_TIMEOUT_S = 70.0
@@ -54,7 +55,9 @@ class HttpTransport:
         if parts.scheme not in ("http", "https") or not parts.netloc:
             raise ValueError(f"{url!r} is not the URL of a server: it starts with http:// or https:// and names a host")
         self._base = url.rstrip("/")
-        self._ssl: ssl.SSLContext | bool = ssl_context if ssl_context is not None else True
+        if ssl_context is None and parts.scheme == "https":
+            ssl_context = build_client_context()
+        self._ssl: ssl.SSLContext | bool = ssl_context or True
         self._headers = {"User-Agent": user_agent, "Accept": "application/json"}
         if token:
             self._headers["Authorization"] = f"Bearer {token}"

@@ -283,10 +283,13 @@ class SupervisedCluster:
     def _signing_args(self) -> list[str]:
         if not self._server.access.cert_dir:
             return []
+        from apiserver.server.assembly import CertDir  # loads cryptography
+
         folder = Path(self._server.access.cert_dir)
+        certificate, key = CertDir(folder).ca_files()
         files = {
-            "--cluster-signing-cert-file": folder / "ca.crt",
-            "--cluster-signing-key-file": folder / "ca.key",
+            "--cluster-signing-cert-file": certificate,
+            "--cluster-signing-key-file": key,
             "--service-account-private-key-file": folder / "sa.key",
         }
         return [part for flag, file in files.items() if file.exists() for part in (flag, str(file))]

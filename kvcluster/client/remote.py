@@ -50,9 +50,9 @@ async def connect(
     parsed = parse_endpoints(endpoints)
     context = None
     if any(endpoint.is_tls for endpoint in parsed):
-        from kvcluster.security.tls import build_client_context
+        from kvcluster.security.tls import build_grpc_client_context
 
-        context = build_client_context(**(tls or TlsConfig())._asdict())
+        context = build_grpc_client_context(**(tls or TlsConfig())._asdict())
     client = RemoteClient(ChannelPool(parsed, context), timeout_s=timeout_s, user=user, password=password)
     try:
         await call_with_retry(client._pool, _nothing, is_read=True, timeout_s=timeout_s)

@@ -20,12 +20,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kvcluster.process.private_folder import write_private_file
+from kvcluster.process.private_folder import open_private_file, write_private_file
 from kvcluster.process.user_files import read_file
 
 AUTHORITY_DAYS = 3650
@@ -35,6 +35,7 @@ BACKDATE = datetime.timedelta(minutes=5)
 
 _PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 _PEM = serialization.Encoding.PEM
+_SERVING_SUBJECT = [(NameOID.ORGANIZATION_NAME, "kvcluster"), (NameOID.COMMON_NAME, "kube-apiserver")]
 _USAGES = {
     "client auth": ExtendedKeyUsageOID.CLIENT_AUTH,
     "server auth": ExtendedKeyUsageOID.SERVER_AUTH,
@@ -93,7 +94,7 @@ def make_self_signed(names: Sequence[str]) -> Pair:
 def issue_serving(authority: Pair, names: Sequence[str]) -> Pair:
     """Creates a certificate for a server. names: its host names and IP addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
-    return _issue(authority, key, [(NameOID.COMMON_NAME, "kube-apiserver")], "server auth", _named(names))
+    return _issue(authority, key, _SERVING_SUBJECT, "server auth", _named(names))
 
 
 def issue_client(authority: Pair, user: str, groups: Sequence[str] = (), *, for_kubeconfig: bool = False) -> Pair:
@@ -181,6 +182,18 @@ def load_pair(pair: Pair) -> tuple[x509.Certificate, Any]:
         raise PkiError(f"not a certificate and a private key in PEM: {error}") from error
 
 
+def is_generated(pair: Pair, authority: Pair) -> bool:
+    """Whether `issue_serving` has created this certificate with this CA. Raises PkiError."""
+    certificate, _ = load_pair(pair)
+    if [(attribute.oid, attribute.value) for attribute in certificate.subject] != _SERVING_SUBJECT:
+        return False
+    try:
+        certificate.verify_directly_issued_by(load_pair(authority)[0])
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
+
+
 def covers(pair: Pair, names: Sequence[str]) -> bool:
     """Whether a serving certificate is valid for all of these names, and for at least 30 more days. Raises PkiError."""
     certificate, _ = load_pair(pair)
@@ -247,12 +260,19 @@ def make_key_file(path: Path) -> None:
 
 
 def write_pair(folder: Path, name: str, pair: Pair) -> None:
-    """Writes NAME.crt and NAME.key."""
-    write_private_file(folder / f"{name}.key", pair.key)
-    (folder / f"{name}.crt").write_bytes(pair.certificate)
+    """Writes NAME.crt and NAME.key. If the disk is full, neither file changes."""
+    certificate = folder / f"{name}.crt"
+    with open_private_file(certificate) as file:
+        file.write(pair.certificate)
+        file.flush()
+        write_private_file(folder / f"{name}.key", pair.key)
+    certificate.chmod(0o644)
 
 
 def find_pair(folder: Path, name: str) -> Pair | None:
-    """Reads NAME.crt and NAME.key; None if one of them is missing. Raises OSError."""
+    """Reads NAME.crt and NAME.key. Returns None if both are missing. Raises PkiError if one is missing, and OSError."""
     files = folder / f"{name}.crt", folder / f"{name}.key"
-    return Pair(*map(read_file, files)) if all(file.exists() for file in files) else None
+    missing = [file for file in files if not file.exists()]
+    if len(missing) == 1:
+        raise PkiError(f"error reading {missing[0]}, certificate and key must be supplied as a pair")
+    return None if missing else Pair(*map(read_file, files))

@@ -76,12 +76,14 @@ def build_server_context(files: TlsFiles) -> Any:
     """The TLS context of a server. Raises ConfigError."""
     import ssl
 
+    from kvcluster.security.trust import load_ca_bundle
+
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_alpn_protocols(ALPN)
     _set_versions(context, files)
     _load_chain(context, files.cert_file, files.key_file, files.prefix)
     if files.trusted_ca_file:
-        _load_ca(context, files.trusted_ca_file, files.prefix)
+        load_ca_bundle(context, _read_ca(files.trusted_ca_file, files.prefix))
         context.verify_mode = ssl.CERT_REQUIRED if files.client_cert_auth else ssl.CERT_OPTIONAL
     if files.crl_file:
         _load_revocations(context, files)
@@ -92,15 +94,8 @@ def build_server_context(files: TlsFiles) -> Any:
 
 def build_peer_client_context(files: TlsFiles) -> Any:
     """The TLS context for connecting to other members. Self-signed certificates (--peer-auto-tls) cannot be checked."""
-    import ssl
-
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = _build_client_context(files.trusted_ca_file, files.prefix, verifies=bool(files.trusted_ca_file))
     _set_versions(context, files)
-    if files.trusted_ca_file:
-        _load_ca(context, files.trusted_ca_file, files.prefix)
-    else:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
     _load_client_chain(context, files)
     return context
 
@@ -112,24 +107,23 @@ def _load_client_chain(context: Any, files: TlsFiles) -> None:
         _load_chain(context, files.cert_file, files.key_file, files.prefix)
 
 
-def build_client_context(
+def build_grpc_client_context(
     *, ca_file: str = "", cert_file: str = "", key_file: str = "", insecure_skip_verify: bool = False
 ) -> Any:
     """The TLS context of a client. Without ca_file it uses the system's authorities. Raises ConfigError."""
-    import ssl
-
     if bool(cert_file) != bool(key_file):
         raise ConfigError("cert_file and key_file must be given together")
-    context = ssl.create_default_context() if not ca_file else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = _build_client_context(ca_file, "", verifies=not insecure_skip_verify)
     context.set_alpn_protocols(["h2"])
-    if ca_file:
-        _load_ca(context, ca_file, "")
     if cert_file:
         _load_chain(context, cert_file, key_file, "")
-    if insecure_skip_verify:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
     return context
+
+
+def _build_client_context(ca_file: str, prefix: str, *, verifies: bool) -> Any:
+    from kvcluster.security.trust import build_client_context
+
+    return build_client_context(_read_ca(ca_file, prefix) if ca_file else b"", verifies=verifies)
 
 
 def common_name_of(certificate: dict[str, Any] | None) -> str:
@@ -169,14 +163,19 @@ def _load_chain(context: Any, cert_file: str, key_file: str, prefix: str) -> Non
         raise ConfigError(f"--{prefix}cert-file: {cert_file} and {key_file} do not match: {error}") from error
 
 
-def _load_ca(context: Any, path: str, prefix: str) -> None:
+def _read_ca(path: str, prefix: str) -> bytes:
+    """Reads a CA bundle. Raises ConfigError unless it contains a certificate."""
     import ssl
 
+    from kvcluster.security.trust import load_ca_bundle
+
     _check_readable(f"--{prefix}trusted-ca-file", path)
+    bundle = read_file(path)
     try:
-        context.load_verify_locations(path)
-    except (ssl.SSLError, ValueError) as error:
+        load_ca_bundle(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), bundle)
+    except ValueError as error:
         raise ConfigError(f"--{prefix}trusted-ca-file: {path} has no certificates: {error}") from error
+    return bundle
 
 
 def _load_revocations(context: Any, files: TlsFiles) -> None:

@@ -21,7 +21,6 @@ OTHERS = {
     "kvcluster/cluster/children.py Children.run": "the logs of members",
     "kvcluster/cluster/state.py StateFolder._claim_file": "a pid",
     "kvcluster/disk/": "the data folder: created with mode 0600, and synced",
-    "kvcluster/security/pki.py write_pair": "a certificate without its key",
     "kvcluster/process/private_folder.py open_private_file": "what all others use",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""

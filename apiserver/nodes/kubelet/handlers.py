@@ -11,7 +11,6 @@ Source of the texts: Kubernetes pkg/probe and pkg/kubelet/prober.
 from __future__ import annotations
 
 import asyncio
-import ssl
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -20,6 +19,7 @@ from apiserver.config import KUBERNETES_VERSION
 from apiserver.nodes.pods import NOT_DONE, Failure, find_port
 from apiserver.nodes.reports import os_error_text
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure
+from kvcluster.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
 
 MAX_OUTPUT = 10 * 1024
@@ -111,7 +111,7 @@ async def _get(target: Target, http: Object) -> Failure | None:
     reader, writer = await target.runtime.connect(target.sandbox_id, port, host)
     try:
         if (http.get("scheme") or "HTTP").upper() == "HTTPS":
-            await writer.start_tls(_unchecked_tls())
+            await writer.start_tls(build_client_context(verifies=False))
         writer.write("\r\n".join(lines).encode())
         first = await reader.readline()
     finally:
@@ -122,14 +122,6 @@ async def _get(target: Target, http: Object) -> Failure | None:
         return Failure("", f'{_place(target, {"httpGet": http})}: malformed HTTP response "{text}"')
     code = int(status[1])
     return None if 200 <= code < 400 else Failure("", f"HTTP probe failed with statuscode: {code}")
-
-
-def _unchecked_tls() -> ssl.SSLContext:
-    """A TLS context without checks of certificates, as for the kubelet's probes."""
-    context = ssl.create_default_context()
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
 
 
 async def _ask_health(target: Target, grpc: Object) -> Failure | None:

@@ -23,6 +23,7 @@ from apiserver.nodes.reports import RefusedError
 from apiserver.protocols.forwarding import is_pod
 from apiserver.protocols.kubelet_socket import ConnectionServer
 from kvcluster.process.listening import listen_tcp, serve_tcp
+from kvcluster.security.trust import load_ca_bundle
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -145,6 +146,6 @@ def _build_context(folder: Path, names: Sequence[str], authority: str) -> ssl.SS
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(folder / "kubelet.crt", folder / "kubelet.key")
     if authority:
-        context.load_verify_locations(cadata=authority)
+        load_ca_bundle(context, authority.encode())
         context.verify_mode = ssl.CERT_OPTIONAL
     return context

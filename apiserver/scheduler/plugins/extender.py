@@ -27,6 +27,8 @@ from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, err
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 from apiserver.scheduler.refusals import Candidate
+from kvcluster.process.user_files import read_file
+from kvcluster.security.trust import build_client_context
 
 log = logging.getLogger(__name__)
 
@@ -47,12 +49,11 @@ class Verdict(NamedTuple):
 def _ssl_context(config: ExtenderConfig) -> ssl.SSLContext | None:
     if not config.url.startswith("https:"):
         return None
-    context = ssl.create_default_context(cafile=config.ca_file or None)
+    context = build_client_context(
+        read_file(config.ca_file) if config.ca_file else b"", verifies=not config.is_insecure
+    )
     if config.cert_file:
         context.load_cert_chain(config.cert_file, config.key_file or None)
-    if config.is_insecure:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
     return context
 
 
@@ -61,7 +62,7 @@ def _lowered(answer: Any) -> Object:
 
 
 class Extender:
-    """Raises ValueError for a wrong URL, and OSError for unreadable files."""
+    """Raises ValueError for a wrong URL or CA bundle, and OSError for unreadable files."""
 
     def __init__(self, config: ExtenderConfig) -> None:
         self.name = f"extender {config.url}"

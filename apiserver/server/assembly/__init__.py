@@ -11,6 +11,7 @@ from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.server.assembly.access_control import is_loopback
+    from apiserver.server.assembly.cert_dir import CertDir
     from apiserver.server.assembly.identity import Credentials
     from apiserver.server.assembly.in_process import InProcessTransport
     from apiserver.server.assembly.server import ApiServer
@@ -18,6 +19,7 @@ else:
     __getattr__ = lazy_getattr(
         __name__,
         access_control=["is_loopback"],
+        cert_dir=["CertDir"],
         identity=["Credentials"],
         in_process=["InProcessTransport"],
         server=["ApiServer"],

@@ -3,7 +3,7 @@
     --tls-cert-file, --tls-private-key-file     the server's certificate; read again when the files change
     --client-ca-file                            signs client certificates
     --requestheader-client-ca-file              signs the certificates of proxies in front of the server
-    --cert-dir                                  where created certificates are kept; "" = in memory only
+    --cert-dir                                  where certificates are found and kept (cert_dir.py); "" = in memory only
 
 The server creates an authority (ca.crt, ca.key), a serving certificate (apiserver.crt, apiserver.key) with its names inside and
 outside of the cluster. Another authority (front-proxy-ca) signs the certificate that it shows to aggregated API servers.
@@ -20,19 +20,11 @@ import ssl
 from pathlib import Path
 
 from apiserver.config import AccessConfig
+from apiserver.server.assembly.cert_dir import FRONT_PROXY_CA, CertDir, generate_ca
 from apiserver.server.assembly.identity import PROXY_NAME, Identity
-from apiserver.server.upstreams import load_certificate
 from kvcluster.process.user_files import read_file
-from kvcluster.security.pki import (
-    Pair,
-    covers,
-    find_pair,
-    issue_client,
-    issue_serving,
-    load_pair,
-    make_authority,
-    write_pair,
-)
+from kvcluster.security.pki import issue_client, issue_serving
+from kvcluster.security.trust import load_ca_bundle, load_certificate, split_certificates
 
 CLUSTER_NAMES = (
     "kubernetes",
@@ -53,23 +45,28 @@ class ServerTls:
 
         Raises OSError, PkiError or ssl.SSLError for files that cannot be used.
         """
-        self._files: tuple[str, str] | None = None
-        folder = Path(config.cert_dir) if config.cert_dir else None
-        authority = None
+        self._files: tuple[str | Path, str | Path] | None = None
+        cert_dir = CertDir(Path(config.cert_dir)) if config.cert_dir else None
+        authority = serving = None
         if config.tls_cert_file:
             self._files = config.tls_cert_file, config.tls_private_key_file or config.tls_cert_file
-            ca, _ = map(read_file, self._files)
-            serving = None
+            pem, _ = map(read_file, self._files)
+            ca = _public_part(pem)
+        elif cert_dir is None:
+            authority = generate_ca()
+            ca, serving = authority.certificate, issue_serving(authority, _serving_names(host, service_address))
         else:
-            authority = _authority(folder)
-            ca = authority.certificate
-            serving = _serving(authority, folder, host, service_address)
-        client_ca = read_file(config.client_ca_file) if config.client_ca_file else ca if authority else b""
-        self.identity = Identity(ca, client_ca)
-        if authority is not None:
-            self.identity = Identity(ca, client_ca, *authority)
+            authority = cert_dir.ensure_ca()
+            self._files = cert_dir.users_serving_files(authority)
+            if self._files is None:
+                serving = cert_dir.ensure_serving(authority, _serving_names(host, service_address))
+            ca = cert_dir.ca_bundle(authority)
+        client_ca = authority.certificate if authority else b""
+        if config.client_ca_file:
+            client_ca = read_file(config.client_ca_file)
+        self.identity = Identity(ca, _public_part(client_ca), *(authority or ()))
         if not config.requestheader_client_ca_file:
-            proxies = _authority(folder, "front-proxy-ca")
+            proxies = cert_dir.ensure_ca(FRONT_PROXY_CA) if cert_dir else generate_ca(FRONT_PROXY_CA)
             proxy = issue_client(proxies, PROXY_NAME)
             self.identity = self.identity._replace(proxy_ca=proxies.certificate, proxy=proxy.certificate + proxy.key)
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -86,8 +83,8 @@ class ServerTls:
             if believed:
                 self.context.verify_mode = ssl.CERT_OPTIONAL
                 try:
-                    self.context.load_verify_locations(cadata=believed.decode("ascii", "replace"))
-                except ssl.SSLError as error:
+                    load_ca_bundle(self.context, believed)
+                except ValueError as error:
                     raise OSError(f"{file}: not certificates in PEM: {error}") from error
         self._stamp = self._look()
 
@@ -109,28 +106,14 @@ class ServerTls:
         return ""
 
 
-def _authority(folder: Path | None, name: str = "ca") -> Pair:
-    found = find_pair(folder, name) if folder else None
-    if found is not None:
-        load_pair(found)
-        return found
-    made = make_authority("kubernetes" if name == "ca" else name)
-    if folder is not None:
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        write_pair(folder, name, made)
-    return made
+def _public_part(pem: bytes) -> bytes:
+    """The certificates of a file, which are published in ConfigMaps. The file may also contain a private key."""
+    return b"".join(split_certificates(pem))
 
 
-def _serving(authority: Pair, folder: Path | None, host: str, service_address: str) -> Pair:
-    names = [*CLUSTER_NAMES, service_address, socket.gethostname()]
-    names += _own_addresses() if host in ("0.0.0.0", "::", "") else [host]
-    found = find_pair(folder, "apiserver") if folder else None
-    if found is not None and covers(found, names):
-        return found
-    made = issue_serving(authority, names)
-    if folder is not None:
-        write_pair(folder, "apiserver", made)
-    return made
+def _serving_names(host: str, service_address: str) -> list[str]:
+    addresses = _own_addresses() if host in ("0.0.0.0", "::", "") else [host]
+    return [*CLUSTER_NAMES, service_address, socket.gethostname(), *addresses]
 
 
 def _own_addresses() -> list[str]:

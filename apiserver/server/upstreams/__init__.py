@@ -5,5 +5,5 @@ connecting   connects to it, if necessary through the kubelet of its node
 sessions     HTTP over such connections
 """
 
-from apiserver.server.upstreams.connecting import Upgrade, load_certificate, open_session, tls_context, upgrade
+from apiserver.server.upstreams.connecting import Upgrade, open_session, tls_context, upgrade
 from apiserver.server.upstreams.services import ServiceAddresses, Upstream

@@ -10,11 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import binascii
 import os
 import socket
 import ssl
-import tempfile
 from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
 from io import BytesIO
@@ -22,6 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
 from apiserver.server.upstreams.services import Upstream
+from kvcluster.security.trust import build_client_context, load_certificate
 
 if TYPE_CHECKING:
     from http.client import HTTPMessage
@@ -46,32 +45,16 @@ def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: byte
 
     certificate: the client certificate, with its key, in PEM. Raises ValueError for a bundle without a certificate.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # many self-signed certificates break its rules
-    if not verifies:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    elif not ca_bundle:
-        context.load_default_certs()
-    else:
-        try:
-            context.load_verify_locations(cadata=base64.b64decode(ca_bundle).decode("ascii"))
-        except (binascii.Error, ValueError, ssl.SSLError) as error:
-            raise ValueError("unable to load root certificates: unable to parse bytes as PEM block") from error
+    try:
+        certificates = base64.b64decode(ca_bundle) if verifies else b""
+        if verifies and ca_bundle and not certificates:
+            raise ValueError("the bundle is not in base64")
+        context = build_client_context(certificates, verifies=verifies)
+    except ValueError as error:
+        raise ValueError("unable to load root certificates: unable to parse bytes as PEM block") from error
     if certificate:
         load_certificate(context, certificate)
     return context
-
-
-def load_certificate(context: ssl.SSLContext, certificate: bytes) -> None:
-    """certificate: with its private key, in PEM. `ssl` only reads files, so they are written to a temporary one."""
-    handle, name = tempfile.mkstemp(suffix=".pem")  # readable by its owner only
-    try:
-        with os.fdopen(handle, "wb") as file:
-            file.write(certificate)
-        context.load_cert_chain(name)
-    finally:
-        os.unlink(name)
 
 
 async def connect_pod(path: str, pod: str, port: int) -> socket.socket:

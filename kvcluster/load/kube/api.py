@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import ssl
 from collections.abc import Mapping
 from typing import Any
 
@@ -12,7 +11,8 @@ import aiohttp
 from kvcluster.kubeconfig import KubeconfigError, load_kubeconfig
 from kvcluster.load.connections import LoadError
 from kvcluster.load.plan import Plan
-from kvcluster.process.user_files import read_text_file
+from kvcluster.process.user_files import read_file, read_text_file
+from kvcluster.security.trust import build_client_context, load_ca_bundle
 
 CONNECT_TIMEOUT_S = 5.0
 READ_BUFFER_BYTES = 1024 * 1024
@@ -45,15 +45,18 @@ class Api:
             if plan.token_file:
                 token = read_text_file(plan.token_file).strip()
             if plan.ca_file:
-                tls = tls or ssl.create_default_context()
-                tls.load_verify_locations(cadata=read_text_file(plan.ca_file))
+                ca_bundle = read_file(plan.ca_file)
+                tls = tls or build_client_context(ca_bundle)
+                load_ca_bundle(tls, ca_bundle)  # in addition to that of the kubeconfig
         except KubeconfigError as error:
             raise LoadError(str(error)) from error
-        except OSError as error:  # ssl.SSLError is one
+        except (OSError, ValueError) as error:
             raise LoadError(f"token_file or ca_file: {error}") from error
         if token:
             headers["Authorization"] = f"Bearer {token}"
         self._urls = [base_url(endpoint) for endpoint in endpoints]
+        if tls is None and any(url.startswith("https:") for url in self._urls):
+            tls = build_client_context()
         self._timeout_s = plan.timeout_s
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, ssl=tls or True), headers=headers, read_bufsize=READ_BUFFER_BYTES

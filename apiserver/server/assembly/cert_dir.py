@@ -1,0 +1,94 @@
+"""The directory of --cert-dir: certificates that the user has put there, and those that the API server generates.
+
+    ca.crt, ca.key                          the cluster CA, which signs client certificates and CSRs
+    apiserver.crt, apiserver.key            the serving certificate
+    front-proxy-ca.crt, front-proxy-ca.key  the CA of the certificate that aggregated API servers are shown
+
+Files that are there are used, and missing ones are generated. The only file that is ever replaced is a serving certificate that
+we generated. If a CA's certificate is there without its key (kubeadm's external CA mode), or the key alone, we generate
+kvcluster-ca.crt and kvcluster-ca.key beside it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from kvcluster.process.user_files import read_file
+from kvcluster.security.pki import (
+    Pair,
+    PkiError,
+    covers,
+    find_pair,
+    is_generated,
+    issue_serving,
+    load_pair,
+    make_authority,
+    write_pair,
+)
+from kvcluster.security.trust import split_certificates
+
+CLUSTER_CA, FRONT_PROXY_CA, SERVING = "ca", "front-proxy-ca", "apiserver"
+
+
+class CertDir:
+    """Reads and completes a certificate directory. All methods raise OSError, and PkiError for files that cannot be used."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def ca_files(self, name: str = CLUSTER_CA) -> tuple[Path, Path]:
+        """The paths of the certificate and the key of a CA. They need not exist."""
+        return self._files(self._ca_name(name))
+
+    def find_ca(self, name: str = CLUSTER_CA) -> Pair | None:
+        return self._find(self._ca_name(name))
+
+    def ensure_ca(self, name: str = CLUSTER_CA) -> Pair:
+        """Returns a CA, which is generated if it is missing."""
+        return self.find_ca(name) or self._write(self._ca_name(name), generate_ca(name))
+
+    def users_serving_files(self, ca: Pair) -> tuple[Path, Path] | None:
+        """The paths of the serving certificate and its key, if the user has supplied them."""
+        found = self._find(SERVING)
+        return None if found is None or is_generated(found, ca) else self._files(SERVING)
+
+    def ensure_serving(self, ca: Pair, names: Sequence[str]) -> Pair:
+        """Returns the serving certificate. It is generated if it is missing, or if ours lacks a name or expires soon."""
+        found = self._find(SERVING)
+        if found is not None and (not is_generated(found, ca) or covers(found, names)):
+            return found
+        return self._write(SERVING, issue_serving(ca, names))
+
+    def ca_bundle(self, ca: Pair) -> bytes:
+        """The certificates that clients have to trust, in PEM: the cluster CA, and those that the user has supplied."""
+        certificates = [ca.certificate]
+        if files := self.users_serving_files(ca):
+            certificates += (read_file(path) for path in (self._files(CLUSTER_CA)[0], files[0]) if path.exists())
+        return b"".join(dict.fromkeys(pem for bundle in certificates for pem in split_certificates(bundle)))
+
+    def _files(self, name: str) -> tuple[Path, Path]:
+        return self._path / f"{name}.crt", self._path / f"{name}.key"
+
+    def _ca_name(self, name: str) -> str:
+        certificate, key = self._files(name)
+        return name if certificate.exists() == key.exists() else f"kvcluster-{name}"
+
+    def _find(self, name: str) -> Pair | None:
+        found = find_pair(self._path, name)
+        if found is not None:
+            try:
+                load_pair(found)
+            except PkiError as error:
+                raise PkiError(f"{self._path / name}.crt and {name}.key: {error}") from error
+        return found
+
+    def _write(self, name: str, pair: Pair) -> Pair:
+        self._path.mkdir(parents=True, exist_ok=True, mode=0o700)
+        write_pair(self._path, name, pair)
+        return pair
+
+
+def generate_ca(name: str = CLUSTER_CA) -> Pair:
+    """Generates a CA with the Common Name that kubeadm gives it."""
+    return make_authority("kubernetes" if name == CLUSTER_CA else name)

@@ -75,7 +75,7 @@ def test_the_wheel_contains_both_packages_and_their_data(tmp_path: Path):
     (wheel,) = tmp_path.glob("*.whl")
     names = zipfile.ZipFile(wheel).namelist()
     tops = {name.split("/")[0] for name in names if ".dist-info/" not in name}
-    assert tops == {"kvcluster", "apiserver"}
+    assert tops == {"kvcluster", "apiserver", "pytest_kvcluster.py"}
     assert "kvcluster/pb/descriptors.binpb" in names
     assert any(name.startswith("apiserver/objects/kinds/") and name.endswith(".json") for name in names)
 

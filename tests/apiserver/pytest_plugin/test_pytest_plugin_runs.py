@@ -7,15 +7,11 @@ from __future__ import annotations
 
 import io
 import re
-import subprocess
 import sys
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 
 import pytest
-
-from tests.programs import RUN_PYTEST
-from tests.waiting import WAIT_S
 
 SETTINGS = """[pytest]
 asyncio_mode = auto
@@ -254,20 +250,3 @@ def test_unknown_argument(kube):
     assert "the mark kube takes named arguments only, such as seed=2" in report
     assert "LocalCluster has no argument 'node'; did you mean 'nodes'?" in report
     assert "4 failed, 2 errors" in report
-
-
-def test_pytest_rewrites_none_of_our_modules(tmp_path: Path):
-    """It would rewrite hundreds for the first test of each new environment, because an installed package has a plugin."""
-    suite = """
-import sys
-
-def test_modules(kube):
-    kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}})
-    ours = [module for name, module in sys.modules.items() if name.startswith(("apiserver.", "kvcluster."))]
-    assert len(ours) > 100
-    rewritten = {module.__name__ for module in ours if "Rewriting" in type(module.__loader__).__name__}
-    assert rewritten <= {"apiserver.pytest_plugin", "kvcluster.lazy"}  # loaded before the plugin
-"""
-    (tmp_path / "test_suite.py").write_text(suite)
-    run = subprocess.run([*RUN_PYTEST, str(tmp_path)], cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
-    assert run.returncode == 0, run.stdout

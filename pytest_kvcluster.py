@@ -1,0 +1,284 @@
+"""A pytest plugin with the fixtures `kube` and `etcd`: a Kubernetes cluster and an etcd, both as new for every test.
+
+    def test_site(kube):
+        kube.apply("site.yaml")
+        kube.wait("deployment/blog", "Available")
+
+    @pytest.mark.kube(nodes=3, time="manual")        # arguments of LocalCluster; pytestmark sets them for a module
+    def test_eviction(kube): ...
+
+Tests with equal arguments share a cluster, which is reset between them within milliseconds. It is replaced if a file that the
+arguments name has changed. With pytest-xdist, each worker has its own clusters.
+
+The report of a failed test shows the arguments, what is not ready and why, the changes (first those of objects that the test
+names) and the last requests. It leaves out the frames of this project, unless pytest runs with --full-trace.
+
+pytest loads this module in every run of every project. So it is outside of our packages, whose names a project may use for its
+own, and imports them only for tests that use a fixture. It has no assertions: PYTEST_DONT_REWRITE.
+"""
+
+from __future__ import annotations
+
+import inspect
+import os
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from importlib import import_module
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import pytest
+
+if TYPE_CHECKING:
+    from apiserver.cluster import LocalCluster
+    from kvcluster.cluster import Cluster
+
+SEED = 1
+"""The default seed. It is always the same, so that a failed test can be repeated."""
+MAX_CLUSTERS = 4
+"""Limit of running clusters. A further one replaces the one that was not used for the longest time."""
+MAX_CHANGES = 28
+"""Limit of lines about changed objects in the report of a failed test. The whole report fits on a screen."""
+MAX_UNREADY = 5
+"""Limit of objects that are not ready."""
+MAX_REQUESTS = 8
+"""Limit of requests in the report."""
+MAX_KEYS = 100
+"""Limit of etcd's keys in the report."""
+DETAILS = pytest.StashKey[dict[str, Callable[[str], str]]]()
+"""Functions that return sections for the report of a failed test, by the section's title. They get the error and the source of
+the test, to find the objects that it names."""
+OURS = ("apiserver", "kvcluster")
+BELOW_OURS = ("asyncio", "concurrent", "contextlib", "uvloop")
+"""Packages whose frames are hidden, too, if ours have called them."""
+
+
+class Running(NamedTuple):
+    """A cluster, the key of its class and arguments, and the versions of the files that the arguments name."""
+
+    cluster: Any
+    key: object
+    files: list[object]
+
+
+class Clusters:
+    """The running clusters; the one used last is at the end."""
+
+    def __init__(self) -> None:
+        self._running: list[Running] = []
+
+    def get(self, make: Callable[..., Any], arguments: dict[str, Any]) -> Any:
+        """Resets the cluster with equal arguments, or starts a new one. make: the class."""
+        files: list[object] = []
+        key = _build_key((make, sorted(arguments.items())), files)
+        cluster = self._reuse(key, files)
+        if cluster is None:
+            while len(self._running) >= MAX_CLUSTERS:
+                self._running.pop(0).cluster.stop()
+            cluster = make(**arguments)
+            cluster.start()
+        self._running.append(Running(cluster, key, files))
+        return cluster
+
+    def _reuse(self, key: object, files: list[object]) -> Any:
+        """Takes the cluster with this key from the list and resets it. Returns None if there is none that can be used."""
+        found = next((each for each in self._running if each.key == key), None)
+        if found is None:
+            return None
+        self._running.remove(found)
+        if found.files == files:
+            with suppress(Exception):  # the last test has stopped or broken it
+                found.cluster.reset()
+                return found.cluster
+        found.cluster.stop()
+        return None
+
+    def stop(self) -> None:
+        while self._running:
+            self._running.pop().cluster.stop()
+
+
+def _build_key(value: Any, files: list[object]) -> object:
+    """Copies an argument for later comparison, and appends the version of each file that it names to `files`.
+
+    A repr is no key: two classes from one factory have the same. Containers are copied, because a test may change them.
+    """
+    if isinstance(value, Mapping):
+        return type(value), _build_key(list(value.items()), files)
+    if isinstance(value, list | tuple | set):
+        return type(value), [_build_key(each, files) for each in value]
+    if isinstance(value, str | os.PathLike) and os.path.isfile(value):
+        status = os.stat(value)
+        files.append((status.st_ino, status.st_size, status.st_mtime_ns))
+    return type(value), value
+
+
+def _text(arguments: dict[str, Any]) -> str:
+    return ", ".join(f"{name}={value!r}" for name, value in sorted(arguments.items()))
+
+
+def _arguments(node: pytest.Item, fixture: str, defaults: dict[str, Any]) -> dict[str, Any]:
+    """The arguments from the marks of the function, its class and its module; the closest mark has priority."""
+    arguments = {"seed": SEED, **defaults}
+    for mark in reversed(list(node.iter_markers(fixture))):
+        if mark.args:
+            raise pytest.UsageError(f"{node.nodeid}: the mark {fixture} takes named arguments only, such as seed=2")
+        arguments |= mark.kwargs
+    return arguments
+
+
+@pytest.fixture(scope="session")
+def _clusters() -> Iterator[Clusters]:
+    clusters = Clusters()
+    yield clusters
+    clusters.stop()
+
+
+@pytest.fixture(scope="session")
+def kube_arguments() -> dict[str, Any]:
+    """The arguments of `kube` for all tests. To change them, define a fixture with this name: `return {"time": "auto"}`."""
+    return {}
+
+
+@pytest.fixture(scope="session")
+def etcd_arguments() -> dict[str, Any]:
+    """The arguments of `etcd` for all tests. To change them, define a fixture with this name: `return {"members": 3}`."""
+    return {}
+
+
+def _load(package: str, name: str) -> Any:
+    """Imports a class of ours. Fails the test if the project has its own package of this name."""
+    module = import_module(package)
+    if not hasattr(module, name):
+        pytest.fail(
+            f"this fixture needs the package {package} of kvcluster, but {module.__file__} hides it", pytrace=False
+        )
+    return getattr(module, name)
+
+
+def _provide(
+    request: pytest.FixtureRequest,
+    make: Callable[..., Any],
+    defaults: dict[str, Any],
+    describe: Callable[[Any, str], str],
+) -> Any:
+    name = str(request.fixturename)
+    arguments = _arguments(request.node, name, defaults)
+    cluster = request.getfixturevalue("_clusters").get(make, arguments)
+    request.node.stash.setdefault(DETAILS, {})[f"{name}: {_text(arguments)}"] = partial(describe, cluster)
+    return cluster
+
+
+@pytest.fixture
+def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> LocalCluster:
+    """An empty Kubernetes cluster with one node.
+
+    The mark `@pytest.mark.kube(nodes=3)` sets other arguments of apiserver.LocalCluster. `mark_kube` of apiserver.pytest_plugin
+    is the same mark for editors, which then know the arguments.
+    """
+    return _provide(request, _load("apiserver", "LocalCluster"), kube_arguments, _describe_kube)
+
+
+@pytest.fixture
+def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Cluster:
+    """An empty etcd with one member.
+
+    The mark `@pytest.mark.etcd(members=3)` sets other arguments of kvcluster.Cluster. `mark_etcd` of apiserver.pytest_plugin is
+    the same mark for editors.
+    """
+    return _provide(request, _load("kvcluster", "Cluster"), etcd_arguments, _describe_etcd)
+
+
+def _describe_kube(kube: LocalCluster, text: str) -> str:
+    changes = kube.history().about(text, MAX_CHANGES)
+    requests = kube.requests.tail(MAX_REQUESTS)
+    unready = "\n".join(f"  {line}" for line in kube.why().splitlines()[:MAX_UNREADY])
+    return (
+        (f"Not ready:\n{unready}\n" if unready else "")
+        + f"Changes:\n{changes}"
+        + (f"\nLast requests:\n{requests}" if "\n" in requests else "")
+    )
+
+
+def _describe_etcd(etcd: Cluster, text: str) -> str:
+    return "Keys: " + (", ".join(etcd.keys()[:MAX_KEYS]) or "none")
+
+
+def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
+    """Keeps pytest from rewriting the assertions in our packages. This is the first hook, which runs before any conftest.py.
+
+    pytest marks all packages of a distribution with a plugin for that, by name. Rewriting ours takes four times as long as
+    loading them, and a project's own package of the same name would be rewritten, too. No public function removes the mark;
+    without the private attribute, the first test is only slower.
+    """
+    getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).difference_update(OURS)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers", "kube(**arguments): arguments of the fixture `kube`, such as nodes=3, time='manual'"
+    )
+    config.addinivalue_line("markers", "etcd(**arguments): arguments of the fixture `etcd`, such as members=3")
+
+
+def _hide_frames(error: BaseException) -> None:
+    """Removes the frames of this project, and of libraries that it has called, from the tracebacks of an error and its causes.
+
+    Functions of the test that this project has called remain. A cause that is only in this project is left out.
+    """
+    seen: list[BaseException] = []  # errors can be causes of each other
+    _hide_own_frames(error)
+    while (cause := error.__cause__ or (None if error.__suppress_context__ else error.__context__)) is not None:
+        if any(cause is each for each in seen):
+            return
+        if _hide_own_frames(cause):
+            error.__cause__ = None
+            return
+        seen.append(cause)
+        error = cause
+
+
+def _hide_own_frames(error: BaseException) -> bool:
+    """Returns whether the error has frames, and all are hidden ones; then it is unchanged."""
+    kept: list[TracebackType] = []
+    frame, is_below = error.__traceback__, False
+    while frame is not None:
+        package = str(frame.tb_frame.f_globals.get("__name__", "")).partition(".")[0]
+        is_below = package in (*OURS, __name__) or (is_below and package in BELOW_OURS)
+        if not is_below:
+            kept.append(frame)
+        frame = frame.tb_next
+    for each, following in zip(kept, [*kept[1:], None], strict=False):
+        each.tb_next = following
+    return not kept and error.__traceback__ is not None
+
+
+def _text_of(item: pytest.Item, error: BaseException) -> str:
+    """The error, and the source of the test."""
+    try:
+        source = inspect.getsource(item.obj)  # type: ignore[attr-defined]  # only functions can have our fixtures
+    except (OSError, TypeError):
+        source = ""
+    return f"{error}\n{source}"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Adds sections about its clusters to the report of a failed test."""
+    details = item.stash.get(DETAILS, {})
+    if details and call.excinfo is not None and not item.config.getoption("fulltrace", False):
+        _hide_frames(call.excinfo.value)
+    report = yield
+    if details and report.when == "call" and report.failed and call.excinfo is not None:
+        from kvcluster.terminal import clean
+
+        text = _text_of(item, call.excinfo.value)
+        for title, describe in details.items():
+            try:
+                report.sections.append((title, clean(describe(text))))
+            except Exception as error:  # the test has stopped the cluster, for example
+                report.sections.append((title, f"nothing is known: {error}"))
+    return report

@@ -1,0 +1,166 @@
+"""The pytest plugin in other projects: runs without our fixtures do not notice it, and runs with them stay small and fast."""
+
+from __future__ import annotations
+
+import os
+import re
+import resource
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from tests.programs import RUN_PYTEST
+
+ROOT = Path(__file__).resolve().parents[3]
+MAX_GROWTH_BYTES = 10_000
+
+WEB = """
+WEB = {
+    "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
+    "spec": {
+        "replicas": 2, "selector": {"matchLabels": {"app": "web"}},
+        "template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}},
+    },
+}
+
+def deploy(kube):
+    kube.apply(WEB)
+    kube.wait("deployment/web", "Available")
+"""
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty project, in which pytest finds our plugin as if our wheel were installed, with the list of its packages."""
+    plugins = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"]
+    info = tmp_path / "site/kvcluster-0.dist-info"
+    info.mkdir(parents=True)
+    (info / "METADATA").write_text("Name: kvcluster\nVersion: 0\n")
+    (info / "entry_points.txt").write_text(f"[pytest11]\nkvcluster = {plugins['kvcluster']}\n")
+    (info / "RECORD").write_text("apiserver/__init__.py,,\nkvcluster/__init__.py,,\n")
+    for package in ("apiserver", "kvcluster"):
+        (info.parent / package).symlink_to(ROOT / package)
+    monkeypatch.setenv("PYTHONPATH", str(info.parent), prepend=os.pathsep)
+    monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
+    (tmp_path / "project").mkdir()
+    return tmp_path / "project"
+
+
+def run_pytest(project: Path, suite: str, *options: str) -> str:
+    (project / "test_suite.py").write_text(suite)
+    return subprocess.run(
+        [*RUN_PYTEST, *options], cwd=project, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ).stdout
+
+
+def test_a_run_without_our_fixtures_loads_neither_package(project: Path):
+    suite = """
+import sys
+
+def test_fails():
+    assert False
+
+def test_process():
+    assert "pytest_kvcluster" in sys.modules
+    assert not {"apiserver", "kvcluster"} & set(sys.modules)
+    assert not [finder for finder in sys.meta_path if "kvcluster" in finder.__module__]
+"""
+    report = run_pytest(project, suite)
+    assert "1 failed, 1 passed" in report, report
+
+
+def test_a_project_can_have_its_own_package_apiserver(project: Path):
+    (project / "apiserver").mkdir()
+    (project / "apiserver/__init__.py").write_text("NAME = 'theirs'")
+    suite = """
+import apiserver
+
+def test_own_package():
+    assert apiserver.NAME == "theirs"
+    assert type(apiserver.__loader__).__name__ == "SourceFileLoader", "pytest has rewritten it"
+
+def test_etcd(etcd):
+    assert etcd.keys() == []
+
+def test_kube(kube):
+    pass
+"""
+    report = run_pytest(project, suite)
+    assert "2 passed, 1 error" in report, report
+    assert f"the package apiserver of kvcluster, but {project}/apiserver/__init__.py hides it" in report
+
+
+def test_pytest_rewrites_none_of_our_modules(project: Path):
+    """It would rewrite hundreds for the first test of each new environment, because an installed package has a plugin."""
+    suite = """
+import gc, sys
+
+def test_modules(kube):
+    kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}})
+    ours = [module for name, module in sys.modules.items() if name.startswith(("apiserver", "kvcluster"))]
+    assert len(ours) > 100
+    assert not [module for module in ours if "Rewriting" in type(module.__loader__).__name__]
+    assert gc.get_freeze_count() == 0
+"""
+    report = run_pytest(project, suite)
+    assert "1 passed" in report, report
+
+
+def measure_growth(project: Path, measure: str, count: int) -> int:
+    """Runs so many tests. Returns what each of the second half has added. measure: a function of host_process.py."""
+    suite = f"""{WEB}
+import pytest
+from tests.apiserver.cluster.host_process import {measure}
+
+sizes = []
+
+@pytest.mark.parametrize("number", range(1, {count} + 1))
+def test_web(kube, number):
+    if number % {count // 2} == 0:
+        sizes.append({measure}())
+    deploy(kube)
+
+def test_print():
+    print("growth:", (sizes[1] - sizes[0]) // {count // 2})
+"""
+    report = run_pytest(project, suite, "-s", "-o", f"pythonpath={ROOT}")
+    assert f"{count + 1} passed" in report, report
+    return int(re.findall(r"growth: (\S+)", report)[0])
+
+
+def test_tests_with_the_fixture_leave_no_objects_behind(project: Path):
+    """The cheap variant of the next test. The number of timers and tasks of the running cluster varies a little."""
+    assert measure_growth(project, "count_objects", 20) < 3
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_memory_stays_level_over_2000_tests(project: Path):
+    growth_bytes = measure_growth(project, "resident_bytes", 2000)
+    print(f"{growth_bytes} bytes for each test")
+    assert growth_bytes < MAX_GROWTH_BYTES
+
+
+@pytest.mark.slow
+def test_the_first_test_takes_at_most_twice_the_cpu_time_of_a_script(project: Path):
+    """pytest's own start counts, but not the plugins of other projects."""
+
+    def cpu_time_s(*arguments: str) -> float:
+        before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        subprocess.run([sys.executable, *arguments], cwd=project, stdout=subprocess.DEVNULL, check=True)
+        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
+
+    (project / "test_web.py").write_text(f"{WEB}\ndef test_web(kube): deploy(kube)")
+    (project / "script.py").write_text(
+        f"{WEB}\nfrom apiserver import LocalCluster\nwith LocalCluster() as kube: deploy(kube)"
+    )
+    rounds = [
+        (cpu_time_s("-m", "pytest", "--disable-plugin-autoload", "-p", "kvcluster"), cpu_time_s("script.py"))
+        for _ in range(5)
+    ]
+    test_s, script_s = map(min, zip(*rounds, strict=True))
+    print(f"{test_s:.2f} s for the test, {script_s:.2f} s for the script")
+    assert test_s <= 2 * script_s

@@ -31,6 +31,8 @@ TimeMode = Literal["real", "manual", "auto"]
 TIME_MODES = ("real", "manual", "auto")
 SHORT_S = 1.0
 QUIET_S = 0.01
+MIN_PURGE = 64
+"""Cancelled timers are removed from a heap whenever it has doubled, and has at least so many."""
 LAST_S = 253_402_300_799.0
 """The end of the year 9999, in seconds since the epoch: Kubernetes' timestamps have four digits for the year."""
 
@@ -82,12 +84,17 @@ class _Timer:
         self.is_cancelled = False
 
     def cancel(self) -> None:
+        """Releases the callback at once, because the timer may stay in its heap for long."""
         self.is_cancelled = True
+        self.callback, self.args = _do_nothing, ()
 
     def run(self) -> None:
         """Called by the loop soon after the timer is due; it may have been cancelled in between."""
-        if not self.is_cancelled:
-            self.callback(*self.args)
+        self.callback(*self.args)
+
+
+def _do_nothing() -> None:
+    """The callback of a cancelled timer."""
 
 
 _Heap = list[tuple[float, int, _Timer]]
@@ -99,6 +106,7 @@ class _Timers:
     def __init__(self, clock: SteerableClock) -> None:
         self._clock = clock
         self.heap: _Heap = []
+        self._purge_at = MIN_PURGE
 
     @property
     def routine(self) -> _Timers:
@@ -112,9 +120,17 @@ class _Timers:
         return self._clock.monotonic_s()
 
     def call_later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> _Timer:
+        if len(self.heap) >= self._purge_at:
+            self._purge()
         timer = _Timer(callback, args)
         self._clock.push(self.heap, delay_s, timer)
         return timer
+
+    def _purge(self) -> None:
+        """Removes cancelled timers. While the time stands still, those behind a pending one would pile up."""
+        self.heap[:] = [entry for entry in self.heap if not entry[2].is_cancelled]
+        heapq.heapify(self.heap)
+        self._purge_at = max(2 * len(self.heap), MIN_PURGE)
 
     async def sleep(self, delay_s: float) -> None:
         if delay_s <= 0:

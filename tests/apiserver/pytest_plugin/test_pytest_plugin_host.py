@@ -132,8 +132,8 @@ def test_print():
 
 
 def test_tests_with_the_fixture_leave_no_objects_behind(project: Path):
-    """The cheap variant of the next test. The number of timers and tasks of the running cluster varies a little."""
-    assert measure_growth(project, "count_objects", 20) < 3
+    """The cheap variant of the next test. The number of timers varies a little; a leaked scheduler has 200 objects."""
+    assert measure_growth(project, "count_objects", 20) < 20
 
 
 @pytest.mark.slow

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.steerable_clock import MIN_PURGE, SteerableClock
 
 
 def test_a_timer_that_is_cancelled_when_it_is_due_does_not_run():
@@ -20,6 +21,19 @@ def test_a_timer_that_is_cancelled_when_it_is_due_does_not_run():
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(main())
     assert ran == ["third"]
+
+
+def test_cancelled_timers_keep_no_memory():
+    """Each reset of a cluster cancels timers, whose callbacks refer to the whole former scheduler."""
+    clock = SteerableClock("manual")
+    clock.call_later(1, print)
+    for _ in range(10 * MIN_PURGE):
+        argument = asyncio.Event()
+        clock.call_later(60, print, argument).cancel()
+    reference = weakref.ref(argument)
+    del argument
+    assert reference() is None
+    assert len(clock.heap) <= MIN_PURGE
 
 
 def test_routine_runs_at_its_own_time_on_the_way_to_skipped_work():

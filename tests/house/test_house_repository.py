@@ -112,7 +112,7 @@ def test_the_top_folder_has_no_unexpected_files():
     assert {name.partition("/")[0] for name in _tracked_files()} <= {
         ".ci", ".gitignore", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "Makefile", "README.md",
         "apiserver", "benchmarks", "constraints.txt", "docs", "examples", "findings", "kvcluster", "proto",
-        "pyproject.toml", "setup.py", "tests", "tools",
+        "pyproject.toml", "pytest_kvcluster.py", "setup.py", "tests", "tools",
     }  # fmt: skip
 
 

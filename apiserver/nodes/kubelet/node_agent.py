@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from apiserver.client import Client, EventRecorder, Object, ServerUnreachableError, TimerClock, is_ready
+from apiserver.client import Client, EventRecorder, Object, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.kubelet.machine_facts import read_node_info
 from apiserver.nodes.registration import NODES, RENEW_INTERVAL_S, NodeRegistration
@@ -71,14 +71,16 @@ class NodeAgent:
         self._registration = NodeRegistration(client, clock, identity.name)
         self._problems: list[str] = []
         self._version = ""
+        self._accepted: Object = {}  # the status in the response to the last write
 
     async def register(self) -> None:
         """Creates or updates the Node. Raises as NodeRegistration.register does."""
         node = await self._registration.register(self._build)
+        self._accepted = node["status"]
         self._recorder.event(node, "Normal", "Starting", "Starting kubelet.")
 
     async def run(self) -> None:
-        """Renews the lease every 10 s, and writes the status when it has changed or is five minutes old."""
+        """Renews the lease every 10 s, and writes the status when it has changed, is overwritten or is five minutes old."""
         while True:
             timer = self._clock.routine.call_later(RENEW_INTERVAL_S, self._is_due.set)
             await self._clock.routine.sleep(PAUSE_S)
@@ -105,10 +107,10 @@ class NodeAgent:
         await self._registration.renew(node)
         devices = self._devices()
         has_changed = problems != self._problems or devices != self._reported_devices
-        if self._registration.is_report_due or has_changed or is_ready(node) != (not problems):
-            self._problems = problems
-            await self._registration.report(node, await self._build_status())
-            self._reported_devices = devices
+        if self._registration.is_report_due or has_changed or node.get("status") != self._accepted:
+            self._problems, self._accepted = problems, {}  # if the write fails, the next heartbeat retries it
+            node = await self._registration.report(node, await self._build_status())
+            self._reported_devices, self._accepted = devices, node["status"]
 
     async def _build_status(self) -> Object:
         with suppress(RuntimeFailure):  # a runtime that does not answer is among the problems

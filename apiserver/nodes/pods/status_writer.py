@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
-from apiserver.nodes.reports import is_reported, patch_of
+from apiserver.nodes.reports import is_overwritten, is_reported, patch_of
 from kvcluster.timing.clock import back_off_s
 
 log = logging.getLogger(__name__)
@@ -43,11 +43,17 @@ class StatusWriter:
         self.status: Object = pod.get("status") or {}
         self._written = self.status
         self._stored: Object | None = self.status  # None: unknown, because a write has failed
+        self._accepted = self.status  # from the response to the last write, so with the server's defaults
         self._writing: asyncio.Task[None] | None = None
 
     @property
     def is_writing(self) -> bool:
         return self._writing is not None
+
+    @property
+    def is_overwritten(self) -> bool:
+        """Whether another client has changed the status since it was written."""
+        return _version(self._pod) > self.version and is_overwritten(self._pod, self._accepted)
 
     def observe(self, pod: Object) -> None:
         """Called when the pod has changed in the API; `update` follows."""
@@ -55,7 +61,7 @@ class StatusWriter:
 
     def update(self, status: Object) -> asyncio.Task[None] | None:
         """Called when the status may have changed. Starts to write it, and returns the task, unless this is going on already."""
-        if status == self.status and not self._is_overwritten:
+        if status == self.status and not self.is_overwritten:
             return None
         is_first = self.status is self._pod.get("status")
         self.status = status
@@ -86,28 +92,20 @@ class StatusWriter:
             self._writing.cancel()
             await asyncio.gather(self._writing, return_exceptions=True)
 
-    @property
-    def _is_overwritten(self) -> bool:
-        """Whether somebody has changed one of the conditions since they were written."""
-        if _version(self._pod) <= self.version:
-            return False
-        now = {each["type"]: each["status"] for each in (self._pod.get("status") or {}).get("conditions") or ()}
-        return any(now.get(each["type"]) != each["status"] for each in self._written.get("conditions") or ())
-
     async def _write(self) -> None:
         """Writes until the status is up to date."""
         try:
-            while self._written is not self.status or self._is_overwritten:
+            while self._written is not self.status or self.is_overwritten:
                 answer = await self._send(self._patch)
                 if answer is None:
                     return
-                self.version = _version(answer)
+                self.version, self._accepted = _version(answer), answer["status"]
         finally:
             self._writing = None
 
     async def _patch(self) -> Object:
         metadata, status = self._pod["metadata"], self.status
-        before = None if self._is_overwritten else self._stored
+        before = None if self.is_overwritten else self._stored
         patch = {"metadata": {"uid": metadata["uid"]}, "status": patch_of(status, before)}
         self._stored = None
         answer = await self._client.patch_status("pods", metadata["name"], patch, metadata["namespace"])

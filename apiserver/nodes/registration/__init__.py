@@ -78,13 +78,14 @@ class NodeRegistration:
         """Whether the last report is so old that another is due, although nothing has changed."""
         return self._clock.monotonic_s() - self._reported_s >= REPORT_INTERVAL_S
 
-    async def report(self, node: Object, status: Object) -> None:
-        """Writes fields of the Node's status. node: the present object, from which conditions keep their times."""
+    async def report(self, node: Object, status: Object) -> Object:
+        """Writes fields of the Node's status, and returns the Node. node: the present one; conditions keep its times."""
         keep_times(status, node.get("status") or {})
         if "addresses" in status:  # several may have one type, by which a strategic merge would tell them apart
             status = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}
-        await self._client.patch_status(NODES, self._name, {"status": status})
+        node = await self._client.patch_status(NODES, self._name, {"status": status})
         self._reported_s = self._clock.monotonic_s()
+        return node
 
     async def _write_lease(self, lease: Object | None, node: Object) -> Object:
         now = format_micro_time(self._clock.now_s())
@@ -106,7 +107,7 @@ class NodeRegistration:
             if any(texts.items() - (node["metadata"].get(field) or {}).items() for field, texts in wanted.items()):
                 node = await self._client.patch(NODES, self._name, {"metadata": wanted})
             if not keeps_node or not is_ready(node) or "capacity" not in node["status"]:
-                await self.report(node, built["status"])
+                node = await self.report(node, built["status"])
         self._reported_s = self._clock.monotonic_s()
         await self.renew(node)
         return node

@@ -11,10 +11,11 @@ resizing         the conditions and events of resizes
 
 from apiserver.nodes.reports.device_claims import ClaimRefusedError, claim_statuses, read_claims
 from apiserver.nodes.reports.log_query import LogQuery, RefusedError, read_log_query, refuse_waiting
-from apiserver.nodes.reports.node_conditions import KUBELET_VERSION, build_node_conditions
+from apiserver.nodes.reports.node_conditions import KUBELET_VERSION, build_node_conditions, is_healthy
 from apiserver.nodes.reports.pod_conditions import (
     build_pod_conditions,
     duration_text,
+    is_overwritten,
     is_reported,
     is_stale,
     keep_times,

@@ -20,6 +20,12 @@ _HEALTHY = (
 _READY = ("Ready", "True", "KubeletReady", "kubelet is posting ready status")
 
 
+def is_healthy(status: Object) -> bool:
+    """Whether the status of a Node has the conditions that a kubelet without problems reports."""
+    found = {each["type"]: each.get("status") for each in status.get("conditions") or ()}
+    return all(found.get(type) == value for type, value, _, _ in (*_HEALTHY, _READY))
+
+
 def build_node_conditions(now_s: float, problems: Sequence[str] = ()) -> list[Object]:
     """problems: why the node cannot run pods; if there are any, the node is not ready."""
     now = format_time(now_s)

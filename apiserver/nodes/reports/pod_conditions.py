@@ -8,12 +8,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import Object, is_condition_true
 from apiserver.objects.placement import RESIZE_PENDING
 
 RESIZE_IN_PROGRESS = "PodResizeInProgress"
 RESIZE_CONDITIONS = (RESIZE_PENDING, RESIZE_IN_PROGRESS)
 """Conditions that a pod has only for a while."""
+_TERMINAL = ("Succeeded", "Failed")
+_OWN_CONDITIONS = ("PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled")
+_ADDRESS_LISTS = ("hostIPs", "podIPs")
+_OWN_FIELDS = (
+    "phase", "startTime", "hostIP", "podIP", *_ADDRESS_LISTS, "containerStatuses", "initContainerStatuses",
+    "ephemeralContainerStatuses",
+)  # fmt: skip
 
 
 def go_list(names: Iterable[str]) -> str:
@@ -61,18 +68,35 @@ def readiness_of(pod: Object) -> Readiness:
 
 
 def is_stale(pod: Object) -> bool:
-    """Whether the status is older than the spec (after a resize, or with a new ephemeral container) or the readiness gates.
-
-    Without readiness gates, the condition Ready is not checked, so that a test can set it to False.
-    """
+    """Whether the status is older than the spec (after a resize or a new ephemeral container), or its readiness is wrong."""
     status = pod.get("status") or {}
     if status.get("observedGeneration", 0) != pod["metadata"].get("generation", 0):
         return True
-    if not (pod.get("spec") or {}).get("readinessGates"):
-        return False
+    containers = [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]
+    are_ready = all(each["ready"] for each in containers)
+    if is_condition_true(pod, "ContainersReady") != are_ready:
+        return True
+    if not are_ready:
+        return is_condition_true(pod, "Ready")
     reported = {each["type"]: each for each in status.get("conditions") or ()}.get("Ready") or {}
     ready = readiness_of(pod)
     return (reported.get("status"), reported.get("message") or "") != (ready.status, ready.message)
+
+
+def is_overwritten(pod: Object, reported: Object) -> bool:
+    """Whether another client has changed a part of the pod's status that belongs to the kubelet.
+
+    Args:
+        pod: The pod as it is now. If another client has given it a terminal phase, that is final, and the result is False.
+        reported: The status as the API server stored it after the kubelet's last write.
+    """
+    status = pod.get("status") or {}
+    return status != reported and status.get("phase") not in _TERMINAL and _own_part(status) != _own_part(reported)
+
+
+def _own_part(status: Object) -> Object:
+    conditions = {each["type"]: each for each in status.get("conditions") or () if each["type"] in _OWN_CONDITIONS}
+    return {name: status.get(name) for name in _OWN_FIELDS} | conditions
 
 
 def build_pod_conditions(
@@ -89,7 +113,7 @@ def build_pod_conditions(
 
     others: further conditions, by type.
     """
-    is_over = phase in ("Succeeded", "Failed")
+    is_over = phase in _TERMINAL
     initialized = Readiness("True", "PodCompleted" if phase == "Succeeded" else "")
     if uninitialized:
         text = f"containers with incomplete status: {go_list(uninitialized)}"
@@ -142,7 +166,7 @@ def is_reported(status: Object, stored: Object) -> bool:
 
 
 def patch_of(status: Object, before: Object | None) -> Object:
-    """A strategic merge patch for the status. before: the earlier status; None: unknown, because a write has failed.
+    """A strategic merge patch for the status. before: the earlier status; None: unknown, after a failed or a foreign write.
 
     It also removes conditions that no longer apply, and fields that a condition no longer has, such as its reason.
     """
@@ -150,6 +174,8 @@ def patch_of(status: Object, before: Object | None) -> Object:
     if before is None:
         types = [*(each["type"] for each in wanted), *RESIZE_CONDITIONS]
         before = {"conditions": [{"type": type, "reason": "", "message": ""} for type in types]}
+        # A merge would keep foreign addresses beside ours.
+        status = status | {name: [{"$patch": "replace"}, *status[name]] for name in _ADDRESS_LISTS if name in status}
     known = {each["type"]: each for each in before.get("conditions") or ()}
     conditions = [{**dict.fromkeys(known.pop(each["type"], ())), **each} for each in wanted]
     removals = [{"$patch": "delete", "type": type} for type in RESIZE_CONDITIONS if type in known]

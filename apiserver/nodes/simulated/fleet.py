@@ -127,7 +127,7 @@ class Fleet:
             await self._nodes.register()
             self.registered.set()
             self._pods.add_handler(
-                on_add=self._pod_added, on_update=lambda old, pod: self._pod_changed(pod), on_delete=self._pod_gone
+                on_add=self._pod_added, on_update=lambda old, pod: self._pod_changed(pod, old), on_delete=self._pod_gone
             )
             async with self._sources, self._informers:
                 await self._nodes.queue.run(HEARTBEAT_WORKERS, self._nodes.heartbeat, _report)
@@ -226,7 +226,7 @@ class Fleet:
         self._sizes.adopt(pod)
         self._pod_changed(pod)
 
-    def _pod_changed(self, pod: Object) -> None:
+    def _pod_changed(self, pod: Object, old: Object | None = None) -> None:
         node = self._nodes.find(pod["spec"].get("nodeName") or "")
         if node is None or is_mirror(pod):
             return
@@ -238,7 +238,7 @@ class Fleet:
             self._sizes.remove(pod)
         elif address and not pod["spec"].get("hostNetwork"):
             node.pods.record(uid, address)
-        self._runs.update(pod, node)
+        self._runs.update(pod, node, old)
 
     def _resume(self, pod: Object) -> None:
         """Resizes a pod that has waited for room on its node."""

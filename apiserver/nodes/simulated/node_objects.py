@@ -47,6 +47,10 @@ def build_node(name: str, index: int, labels: Mapping[str, str], pod_cidr: str) 
     }
 
 
+def build_addresses(name: str, address: str) -> list[Object]:
+    return [{"type": "InternalIP", "address": address}, {"type": "Hostname", "address": name}]
+
+
 def build_status(name: str, index: int, capacity: Mapping[str, str], address: str, now_s: float) -> Object:
     """capacity: resources that differ from CAPACITY, or are not in it."""
     resources = {**CAPACITY, **capacity}
@@ -57,7 +61,7 @@ def build_status(name: str, index: int, capacity: Mapping[str, str], address: st
         "capacity": resources,
         "allocatable": dict(resources),
         "conditions": build_node_conditions(now_s),
-        "addresses": [{"type": "InternalIP", "address": address}, {"type": "Hostname", "address": name}],
+        "addresses": build_addresses(name, address),
         "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
         "nodeInfo": {
             "machineID": identity,

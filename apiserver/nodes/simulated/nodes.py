@@ -5,8 +5,9 @@ timer, and if the API server is in the same process, one call. The work queue ha
 names of nodes that have something to do themselves: to report their status, or to renew a lease that the call has left out.
 
 A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod garbage
-collector, as with a machine that was removed. If a Node of this name is created, the simulation continues. A node that the node
-lifecycle controller has set to Unknown reports again that it is ready. A failed node (node_handle.py) sends nothing.
+collector, as with a machine that was removed. If a Node of this name is created, the simulation continues. A node repairs its
+conditions and addresses, whoever has changed them. It accepts changes of its resources, which stand for other hardware. A failed
+node (node_handle.py) sends nothing.
 """
 
 from __future__ import annotations
@@ -26,16 +27,15 @@ from apiserver.client import (
     TimerClock,
     TimerHandle,
     WorkQueue,
-    is_ready,
 )
 from apiserver.errors import StatusError
 from apiserver.nodes.registration import LEASE_NAMESPACE, NODES, RENEW_INTERVAL_S, NodeRegistration
-from apiserver.nodes.reports import build_node_conditions
+from apiserver.nodes.reports import build_node_conditions, is_healthy
 from apiserver.nodes.simulated.addresses import PodAddresses, node_address, pod_network
 from apiserver.nodes.simulated.device_driver import DeviceDriver, try_devices
 from apiserver.nodes.simulated.device_status import DeviceStatus
 from apiserver.nodes.simulated.devices import DeviceSource, Key, NodeDevices
-from apiserver.nodes.simulated.node_objects import build_node, build_status
+from apiserver.nodes.simulated.node_objects import build_addresses, build_node, build_status
 from apiserver.protocols.kubelet_socket import socket_annotations
 
 log = logging.getLogger(__name__)
@@ -131,7 +131,7 @@ class SimulatedNodes:
         self._capacity = capacity
         self._devices = devices
         self._renew = renew
-        self._unready: set[str] = set()  # the nodes that have to report that they are ready
+        self._overwritten: set[str] = set()  # the nodes that have to repair their status
         self._driver = DeviceDriver(client, informers, self._pool_changed)
         self.device_status = DeviceStatus(client, informers, clock, self._is_healthy)
         self._random = Random(seed).random
@@ -235,8 +235,9 @@ class SimulatedNodes:
             await node.registration.register(lambda: self._build(node), keeps_node=True)  # a user has created this Node
         elif stored is not None:
             await node.registration.renew(stored)
-            if not is_ready(stored) or node.registration.is_report_due:
-                await node.registration.report(stored, {"conditions": build_node_conditions(self._clock.now_s())})
+            if node.name in self._overwritten or node.registration.is_report_due:
+                conditions, addresses = build_node_conditions(self._clock.now_s()), build_addresses(key, node.address)
+                await node.registration.report(stored, {"conditions": conditions, "addresses": addresses})
             if node.published != node.uid:
                 await self.publish_devices(node)
         self._renew_after(node, RENEW_INTERVAL_S)
@@ -248,11 +249,12 @@ class SimulatedNodes:
         is_new = node.uid != stored["metadata"]["uid"]
         if is_new:
             node.uid, node.present = stored["metadata"]["uid"], True
-        if is_ready(stored):
-            self._unready.discard(node.name)
+        status = stored.get("status") or {}
+        if is_healthy(status) and status.get("addresses") == build_addresses(node.name, node.address):
+            self._overwritten.discard(node.name)
         else:
-            self._unready.add(node.name)
-        if is_new or node.name in self._unready:
+            self._overwritten.add(node.name)
+        if is_new or node.name in self._overwritten:
             self.queue.add(node.name)
 
     def _node_deleted(self, stored: Object) -> None:
@@ -303,8 +305,8 @@ class SimulatedNodes:
 
     def _is_quiet(self, node: SimulatedNode) -> bool:
         """Whether the node has nothing to do but to renew its lease."""
-        is_ready = node.present and not node.failed and node.published == node.uid and node.name not in self._unready
-        return is_ready and not node.registration.is_report_due
+        is_ready = node.present and not node.failed and node.published == node.uid
+        return is_ready and node.name not in self._overwritten and not node.registration.is_report_due
 
     def _is_healthy(self, device: Object) -> bool:
         """device: as in the allocation of a claim."""

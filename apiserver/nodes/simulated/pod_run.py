@@ -170,7 +170,9 @@ class PodRun:
         programs = self._find_programs(pod)
         is_same = all(before.get(field) == metadata.get(field) for field in WHEN_SET)
         self.machine.update(pod)
-        if is_same and programs == self._programs and not pod["spec"].get("readinessGates"):
+        self._status.observe(pod)
+        has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates")
+        if is_same and programs == self._programs and not has_new_status:
             return
         if programs != self._programs:
             self._programs = programs

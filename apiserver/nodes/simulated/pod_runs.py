@@ -8,7 +8,7 @@ from collections.abc import Callable, Container, Mapping
 from math import inf
 
 from apiserver.client import Object, TimerHandle, is_deleting, is_finished, key_of
-from apiserver.nodes.reports import is_stale
+from apiserver.nodes.reports import is_overwritten, is_stale
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_programs import Program
 from apiserver.nodes.simulated.pod_run import STATUS_FIELDS, PodRun, Tools
@@ -39,14 +39,17 @@ class PodRuns:
         self._done: dict[str, set[object]] = {}  # what rules have done that do so only once
         self._closing = Tasks()
 
-    def update(self, pod: Object, node: SimulatedNode) -> None:
-        """Called when the pod or the rules have changed."""
+    def update(self, pod: Object, node: SimulatedNode, old: Object | None = None) -> None:
+        """Called when the pod or the rules have changed. old: the pod before its change."""
         uid = pod["metadata"]["uid"]
         if uid in self._runs:
             self._follow(self._runs[uid], pod, self._runs[uid].update)
         elif uid in self._new:
             self._new[uid] = pod, self._new[uid][1]
-        elif (pod.get("status") or {}).get("startTime") is None and not is_deleting(pod):
+        elif old is not None and _has_started(old) and not is_finished(old) and is_overwritten(pod, old["status"]):
+            run = self._open(old, node)  # the old status is the only record of the containers
+            self._follow(run, pod, run.update)
+        elif not _has_started(pod) and not is_deleting(pod):
             delay_s = REJECT_AFTER_S if self._tools.find_objection(pod) else self._jitter_s()
             self._new[uid] = pod, self._tools.clock.call_later(delay_s, self._start, uid, node)
         elif not self._is_steady(pod):
@@ -61,13 +64,15 @@ class PodRuns:
         uid = pod["metadata"]["uid"]
         if uid in self._new:
             return
-        run = self._runs.get(uid)
-        if run is None:
-            done = self._done.setdefault(uid, set())
-            find_programs = lambda pod: self._find_programs(pod, done)  # noqa: E731
-            run = PodRun(pod, node, self._tools, find_programs, done, self._check_idle, self._jitter_s)
-            self._runs[uid] = run
+        run = self._runs.get(uid) or self._open(pod, node)
         self._follow(run, pod, lambda pod: run.settle())
+
+    def _open(self, pod: Object, node: SimulatedNode) -> PodRun:
+        uid = pod["metadata"]["uid"]
+        done = self._done.setdefault(uid, set())
+        find_programs = lambda pod: self._find_programs(pod, done)  # noqa: E731
+        run = self._runs[uid] = PodRun(pod, node, self._tools, find_programs, done, self._check_idle, self._jitter_s)
+        return run
 
     def stop(self, pod: Object, *, is_gone: bool = False) -> None:
         """Stops the simulation of a pod: it has nothing more to do, is gone, or its node has failed."""
@@ -122,3 +127,7 @@ class PodRuns:
             else "terminated" in each["state"] and each["ready"]
             for each in containers
         )
+
+
+def _has_started(pod: Object) -> bool:
+    return (pod.get("status") or {}).get("startTime") is not None

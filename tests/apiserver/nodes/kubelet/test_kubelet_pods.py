@@ -10,6 +10,7 @@ import pytest
 from apiserver.client import Object
 from apiserver.errors import ServerUnreachableError, StatusError, service_unavailable
 from apiserver.nodes.runtimes import RuntimeFailure
+from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
 from tests.apiserver.nodes.kubelet.conftest import event_messages, pod, state_of
 
 
@@ -427,3 +428,22 @@ async def test_containers_that_disappear_without_an_event_are_started_again(
     runtime.sandboxes, runtime.containers = {}, {}
     await eventually(lambda: runtime.running() == ["web"], step_s=1)
     await eventually(lambda: api.one("pods", "shop")["status"]["containerStatuses"][0]["restartCount"] == 1)
+
+
+@pytest.mark.parametrize("change", POD_CHANGES, ids=str)
+async def test_the_kubelet_repairs_the_status_of_its_pods(api, client, start_kubelet, eventually, change):
+    await start_kubelet()
+    await client.create("pods", pod())
+    await eventually(lambda: ready_condition(api).get("status") == "True")
+    before = summarize(api.one("pods", "shop"))
+    await client.patch_status("pods", "shop", {"status": change}, "default")
+    await eventually(lambda: summarize(api.one("pods", "shop")) == before)
+
+
+@pytest.mark.parametrize("change", [*NODE_CHANGES, {"allocatable": {"cpu": "1000"}}], ids=str)
+async def test_the_kubelet_repairs_the_status_of_its_node(api, client, clock, start_kubelet, eventually, change):
+    await start_kubelet()
+    before, began_s = summarize(api.one("nodes", "n1", "")), clock.monotonic_s()
+    await client.patch_status("nodes", "n1", {"status": change})
+    await eventually(lambda: summarize(api.one("nodes", "n1", "")) == before, step_s=1.0)
+    assert clock.monotonic_s() - began_s < 20, "it waited for the periodic report"

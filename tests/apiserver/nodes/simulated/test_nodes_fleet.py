@@ -7,8 +7,10 @@ from collections import Counter
 
 import pytest
 
+from apiserver.client import is_ready
 from apiserver.errors import StatusError, service_unavailable, unauthorized
 from apiserver.nodes.simulated import Fleet
+from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
 
 
 async def create_pod(client, name: str, node: str = "node-0", **extra) -> dict:
@@ -244,6 +246,50 @@ async def test_a_node_corrects_its_condition_after_others_changed_it(fleet, clie
         return next(c["status"] for c in conditions if c["type"] == "Ready")
 
     await eventually(lambda: ready() == "True")
+
+
+@pytest.mark.parametrize("change", NODE_CHANGES, ids=str)
+async def test_a_node_repairs_its_status(fleet, client, api, eventually, change):
+    await fleet(1)
+    before = summarize(api.one("nodes", "node-0", ""))
+    await client.patch_status("nodes", "node-0", {"status": change})
+    await eventually(lambda: summarize(api.one("nodes", "node-0", "")) == before)
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize("change", POD_CHANGES, ids=str)
+async def test_a_node_repairs_the_status_of_its_pods(fleet, client, api, eventually, settle, change, is_busy):
+    """is_busy: the pod has a timer, so its simulation is still running."""
+    await fleet(1)
+    await create_pod(client, "p", spec={"activeDeadlineSeconds": 3600} if is_busy else {})
+    await eventually(lambda: phase(api, "p") == "Running")
+    await settle()
+    before = summarize(api.one("pods", "p"))
+    await client.patch_status("pods", "p", {"status": change}, "default")
+    await settle()
+    assert summarize(api.one("pods", "p")) == before
+
+
+async def test_a_node_keeps_foreign_conditions_and_a_terminal_phase(fleet, client, api, eventually, settle):
+    await fleet(1)
+    await create_pod(client, "p", spec={"activeDeadlineSeconds": 3600})
+    await eventually(lambda: phase(api, "p") == "Running")
+    for change in ({"conditions": [{"type": "example.com/Own", "status": "True"}]}, {"phase": "Failed"}):
+        changed = await client.patch_status("pods", "p", {"status": change}, "default")
+        await settle()
+        assert api.one("pods", "p")["status"] == changed["status"]
+
+
+async def test_a_restarted_node_repairs_the_readiness_of_its_pods(fleet, client, api, eventually):
+    await fleet(1)
+    await create_pod(client, "p")
+    await eventually(lambda: phase(api, "p") == "Running")
+    await fleet.end()
+    await client.patch_status(
+        "pods", "p", {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}, "default"
+    )
+    await fleet(1)
+    await eventually(lambda: is_ready(api.one("pods", "p")))
 
 
 async def test_registration_is_repeated_unless_the_server_refuses_it(client, api, clock, eventually):

@@ -158,8 +158,9 @@ async def test_annotations_set_the_exit_code_and_message_of_a_container(client):
 
 
 @pytest.mark.parametrize("path", ["/run/docker.sock", "/tmp/kubelet.sock/other", "..", ""])
-async def test_a_node_cannot_direct_the_api_server_to_other_sockets(client, path):
+async def test_a_node_cannot_direct_the_api_server_to_other_sockets(client, fleet, path):
     await add_pod(client)
+    await fleet.end()  # the node would repair its addresses
     patch = {"metadata": {"annotations": {"nodes.kvcluster/kubelet-socket": path}}}
     await client.patch("nodes", "node-0", patch)
     await client.patch_status("nodes", "node-0", {"status": {"addresses": None}})

@@ -5,6 +5,9 @@
                          └────────────── lease renewed, and the node reports Ready=True
 
 The 50 s are measured here, from when the lease was last seen to change; the times in the lease are from another machine's clock.
+Silence counts only while the controller can listen. So it reads the lease from the API server before it gives a node up. If it
+gets the response late, or could not write for as long, it was itself suspended or cut off, and all nodes get a new grace period.
+(In Kubernetes, such a controller loses its leader election and restarts, with the same effect.)
 A node without a lease can report its status instead, with a new lastHeartbeatTime.
 Taints follow the condition Ready: False gives node.kubernetes.io/not-ready, Unknown gives node.kubernetes.io/unreachable, each
 with NoSchedule and, as far as node_zones.py allows, with NoExecute. Other conditions, and spec.unschedulable, give NoSchedule
@@ -14,6 +17,8 @@ Source of the rules: Kubernetes pkg/controller/nodelifecycle.
 """
 
 from __future__ import annotations
+
+from math import inf
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, is_ready
 from apiserver.controllers.controller import Context, Controller
@@ -29,6 +34,8 @@ LEASE_NAMESPACE = "kube-node-lease"
 
 GRACE_S = 50.0
 STARTUP_GRACE_S = 60.0
+LATE_S = 7.0
+"""A check that ends more than this after it was due shows an outage of the controller, and not just a busy host."""
 GATHER_S = 1.0
 """Nodes that stop within this time are judged together, before one of them loses its pods."""
 NOT_READY = "node.kubernetes.io/not-ready"
@@ -52,13 +59,15 @@ class NodeLifecycleController(Controller):
     workers = 8
 
     def __init__(self, context: Context) -> None:
-        super().__init__(context)
+        super().__init__(context, max_delay_s=LATE_S)
         self._nodes = context.informers.informer(NODES)
         self._leases = context.informers.informer(LEASES)
         self._pods = context.informers.informer(PODS)
         self._recorder = context.recorder("node-controller")
         self._heartbeats_s: dict[str, float] = {}
         self._grace_s: dict[str, float] = {}
+        self._marked_s = -inf  # when a node was last set to Unknown
+        self._resumed_s = -inf  # when the last outage of the controller ended
         self._zones = Zones()
         self._unready_s: dict[str, float] = {}  # since when the node is not ready
         index_by_node(self._pods)
@@ -119,7 +128,7 @@ class NodeLifecycleController(Controller):
         if node is None:
             return
         self._record_heartbeat(name)
-        if name in self._unready_s and (find_condition(node, "Ready") or {}).get("status") == "Unknown":
+        if name in self._unready_s and _readiness(node) == "Unknown":
             self.queue.add(name)
 
     async def reconcile(self, key: str) -> None:
@@ -127,18 +136,40 @@ class NodeLifecycleController(Controller):
         if node is None or is_deleting(node):
             return
         await self._complete(node)
-        now_s = self._clock.monotonic_s()
-        quiet_s = now_s - self._heartbeats_s.setdefault(key, now_s)
-        grace_s = self._grace_s.get(key, STARTUP_GRACE_S)
-        if quiet_s >= grace_s:
+        ready, now_s = _readiness(node), self._clock.monotonic_s()
+        if ready != "Unknown" and self._deadline_s(node) <= now_s:
+            await self._check_silence(node)
+            now_s = self._clock.monotonic_s()
+        left_s = self._deadline_s(node) - now_s
+        if left_s <= 0:
             await self._mark_unknown(node)
             for pod in pods_on(key, self._pods):
                 await self._mark_not_ready(pod)
             ready = "Unknown"
         else:
-            self.queue.add_after(key, grace_s - quiet_s, is_routine=True)
-            ready = (find_condition(node, "Ready") or {}).get("status", "")
+            self.queue.add_after(key, left_s, is_routine=True)
         await self._set_taints(node, ready, now_s)
+
+    def _deadline_s(self, node: Object) -> float:
+        """When the node's grace period ends, on the monotonic clock."""
+        name = node["metadata"]["name"]
+        since_s = self._heartbeats_s.get(name, self._clock.monotonic_s())
+        if _readiness(node) != "Unknown":
+            since_s = max(since_s, self._resumed_s)
+        return since_s + self._grace_s.get(name, STARTUP_GRACE_S)
+
+    async def _check_silence(self, node: Object) -> None:
+        """Moves the node's deadline if the controller may have missed its heartbeats."""
+        name, lease = node["metadata"]["name"], None
+        due_s = max(self._deadline_s(node), self._marked_s)  # if many nodes stop together, their checks queue up
+        with ignoring("NotFound"):
+            lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
+        now_s = self._clock.monotonic_s()
+        if now_s - due_s > LATE_S:
+            self._resumed_s = now_s
+        seen = self._leases.get(name, LEASE_NAMESPACE) or {}
+        if lease is not None and lease.get("spec") != seen.get("spec") and self._nodes.get(name) is not None:
+            self._record_heartbeat(name)
 
     async def _complete(self, node: Object) -> None:
         """Adds metadata that simulated nodes already have, and nodes made by hand lack."""
@@ -167,8 +198,9 @@ class NodeLifecycleController(Controller):
             conditions.append({"type": type, "status": "Unknown", "reason": reason, "message": message, **times})
         if conditions:
             name = node["metadata"]["name"]
-            self._recorder.event(node, "Normal", "NodeNotReady", f"Node {name} status is now: NodeNotReady")
             await self._client.patch_status(NODES, name, {"status": {"conditions": conditions}})
+            self._marked_s = self._clock.monotonic_s()
+            self._recorder.event(node, "Normal", "NodeNotReady", f"Node {name} status is now: NodeNotReady")
 
     async def _mark_not_ready(self, pod: Object) -> None:
         if not is_ready(pod):
@@ -215,6 +247,11 @@ class NodeLifecycleController(Controller):
         }
         with ignoring("NotFound"):
             await self._client.patch(NODES, node["metadata"]["name"], patch)
+
+
+def _readiness(node: Object) -> str:
+    """The status of the condition Ready, or "" if the node has none."""
+    return str((find_condition(node, "Ready") or {}).get("status", ""))
 
 
 def _pressures(node: Object) -> list[str]:

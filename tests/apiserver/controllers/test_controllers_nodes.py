@@ -111,6 +111,23 @@ async def test_a_node_without_a_lease_stays_ready_while_it_reports_its_status(wo
     assert (await find_condition(world, "nodes", "node-0", None, "Ready"))["status"] == "Unknown"
 
 
+async def test_a_controller_that_was_suspended_gives_all_nodes_a_new_grace_period(world):
+    async def readiness() -> list[str]:
+        await world.settle()
+        return [(await find_condition(world, "nodes", name, None, "Ready"))["status"] for name in ("early", "late")]
+
+    await world.run("node-lifecycle-controller")
+    for name, then_s in (("early", 20.0), ("late", 59.0)):  # the last step jumps far past the first deadline
+        await world.client.create("nodes", {"metadata": {"name": name}, "status": {"conditions": [NODE_READY]}})
+        await world.settle()
+        world.clock.advance(then_s)
+    assert await readiness() == ["True", "True"]
+    world.clock.advance(STARTUP_GRACE_S - 1.0)
+    assert await readiness() == ["True", "True"]
+    world.clock.advance(2.0)
+    assert await readiness() == ["Unknown", "Unknown"]
+
+
 async def test_a_lease_without_a_node_is_forgotten(world):
     await world.run("node-lifecycle-controller")
     await world.client.create(LEASES, {"metadata": {"name": "node-0", "namespace": "kube-node-lease"}})

@@ -2,6 +2,9 @@
 
 Each scenario runs once without a fault. Then it is repeated: each time, another request is refused, delayed or gets no answer, or
 all watches break or expire while it is on its way.
+
+The cluster also reaches the same end after a long fault: a component or the store is out for one or for ten minutes (outages.py),
+beginning at one of the points where the scenario waits, or after its goal.
 """
 
 from __future__ import annotations
@@ -10,8 +13,9 @@ import asyncio
 import json
 import re
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
+from itertools import product
 from random import Random
 from typing import Any, NamedTuple
 
@@ -20,7 +24,8 @@ import pytest
 from apiserver.cluster import AsyncLocalCluster
 from apiserver.server.traffic import FaultRule, Faults
 from kvcluster.timing.steerable_clock import SteerableClock
-from tests.apiserver.cluster.scenarios import SCENARIOS, Scenario, World, autoscaling, devices
+from tests.apiserver.cluster.outages import OUTAGES
+from tests.apiserver.cluster.scenarios import DEPLOYMENT, SCENARIOS, Scenario, World, autoscaling, devices, running
 
 FAULTS = ("refused", "delayed", "cut", "watches break", "watches expire")
 OWN = "kube*"
@@ -33,6 +38,9 @@ RETRY_S = {autoscaling: 15.0, devices: 10.0}
 """Where Kubernetes itself waits that long before it tries again."""
 REPAIR_S = 30.0
 """How long after its goal a scenario is compared."""
+OUTAGES_S = (60.0, 600.0)
+RECOVERY_S = 90.0
+"""How long the cluster may need to recover from an outage. Informers back off for up to a minute."""
 
 VOLATILE = re.compile(
     r"metadata\.(managedFields|.*[gG]eneration|labels\.topology).*"
@@ -125,10 +133,14 @@ async def broken(faults: Faults, fault: str, spot: Spot) -> AsyncIterator[None]:
         ending.cancel()
 
 
-async def run(cluster: AsyncLocalCluster, scenario: Scenario, fault: str = "", spot: Spot | None = None) -> Outcome:
+async def reset(cluster: AsyncLocalCluster) -> None:
     await cluster.reset()
     await cluster.clock.advance(300 - cluster.clock.now_s() % 300)  # for schedules
     cluster.traffic.requests.clear()
+
+
+async def run(cluster: AsyncLocalCluster, scenario: Scenario, fault: str = "", spot: Spot | None = None) -> Outcome:
+    await reset(cluster)
     world = World(cluster)
     if spot is None:
         await scenario(world)
@@ -151,10 +163,59 @@ async def find_difference(
     late_s = found.time_s - usual.time_s - (DELAY_S if fault == "delayed" else 0)
     if late_s > LATE_S + RETRY_S.get(scenario, 0):
         return f"it took {found.time_s:g} s instead of {usual.time_s:g} s"
-    lines = [f"- {line}" for line in usual.fields - found.fields] + [
-        f"+ {line}" for line in found.fields - usual.fields
-    ]
+    return compare_fields(usual.fields, found.fields)
+
+
+def compare_fields(usual: Counter[str], found: Counter[str]) -> str:
+    lines = [f"- {line}" for line in usual - found] + [f"+ {line}" for line in found - usual]
     return "\n    ".join(sorted(lines, key=lambda line: line[2:])[:20])
+
+
+class LongFault(NamedTuple):
+    """An outage that begins when a scenario waits for the nth time. Its end counts as the last wait."""
+
+    outage: str
+    duration_s: float
+    nth: int
+
+
+class InterruptedWorld(World):
+    """A world with a long fault, or with None. waits: how often the scenario has waited."""
+
+    def __init__(self, cluster: AsyncLocalCluster, fault: LongFault | None) -> None:
+        super().__init__(cluster)
+        self.waits = 0
+        self._fault = fault
+
+    async def until(self, what: str, holds: Callable[[Any], Any]) -> None:
+        await self._interrupt()
+        await super().until(what, holds)
+
+    async def play(self, scenario: Scenario) -> Outcome:
+        await scenario(self)
+        await self._interrupt()
+        time_s = self.passed_s
+        await self.cluster.clock.advance(RECOVERY_S)
+        return Outcome(time_s, read_fields(self.cluster))
+
+    async def _interrupt(self) -> None:
+        self.waits += 1
+        if self._fault is not None and self._fault.nth == self.waits:
+            async with OUTAGES[self._fault.outage](self.cluster):
+                await self.cluster.clock.advance(self._fault.duration_s)
+
+
+async def find_damage(cluster: AsyncLocalCluster, scenario: Scenario, usual: Outcome, fault: LongFault) -> str:
+    """What a long fault has changed; "" if nothing."""
+    await reset(cluster)
+    try:
+        found = await InterruptedWorld(cluster, fault).play(scenario)
+    except AssertionError as error:
+        return str(error)[:500]
+    late_s = found.time_s - usual.time_s - fault.duration_s
+    if late_s > RECOVERY_S:
+        return f"the recovery took {late_s:g} s"
+    return compare_fields(usual.fields, found.fields)
 
 
 @pytest.fixture(scope="module")
@@ -199,3 +260,44 @@ def test_one_fault_changes_neither_the_end_nor_the_time(
 
     differences = runner.run(compare())
     assert not differences, "\n" + "\n".join(differences)
+
+
+@pytest.mark.parametrize(
+    "count", [1, pytest.param(None, marks=[pytest.mark.slow, pytest.mark.timeout(3600)], id="all")]
+)
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
+def test_no_long_fault_changes_the_end(
+    runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, count: int | None
+):
+    async def compare() -> list[str]:
+        await reset(cluster)
+        world = InterruptedWorld(cluster, None)
+        usual = await world.play(scenario)
+        random = Random(scenario.__name__)
+        cases = [LongFault(*each, random.randint(1, world.waits)) for each in product(OUTAGES, OUTAGES_S)]
+        faults = cases if count is None else random.sample(cases, count)
+        return [
+            f"{fault}: {damage}" for fault in faults if (damage := await find_damage(cluster, scenario, usual, fault))
+        ]
+
+    damages = runner.run(compare())
+    assert not damages, "\n" + "\n".join(damages)
+
+
+@pytest.mark.parametrize("outage", OUTAGES)
+def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster: AsyncLocalCluster, outage: str):
+    """Only an outage of the nodes themselves may make them unready for a while."""
+
+    async def check() -> None:
+        await cluster.reset()
+        world = World(cluster)
+        await world.apply(DEPLOYMENT)
+        await world.until("pods", running(3))
+        async with OUTAGES[outage](cluster):
+            await cluster.clock.advance(65)
+        await cluster.clock.advance(RECOVERY_S)
+        assert running(3)(await cluster.objects.list("pods"))
+        reasons = {event["reason"] for event in await cluster.objects.list("events")}
+        assert ("NodeNotReady" in reasons) == outage.startswith("nodes")
+
+    runner.run(check())

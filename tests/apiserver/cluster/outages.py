@@ -1,0 +1,79 @@
+"""Long faults of the components and of the store. Each is a context manager that lasts as long as the fault."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+
+from apiserver.cluster import AsyncLocalCluster
+
+Outage = Callable[[AsyncLocalCluster], AbstractAsyncContextManager[None]]
+
+USER_AGENTS = {"scheduler": "kube-scheduler", "controllers": "kube-controller-manager", "nodes": "kubelet"}
+
+
+@asynccontextmanager
+async def failing(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+    """New requests fail, but open watches continue."""
+    with cluster.traffic.faults.fail(503, user_agent=user_agent):
+        yield
+
+
+@asynccontextmanager
+async def unreachable(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+    async with failing(user_agent, cluster):
+        cluster.traffic.faults.drop_watches(user_agent=user_agent)
+        yield
+
+
+@asynccontextmanager
+async def paused(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+    """Requests and events arrive when the fault ends, however outdated they are then."""
+    faults = cluster.traffic.faults
+    with faults.hang(user_agent=user_agent), faults.hold_events(user_agent=user_agent):
+        yield
+
+
+@asynccontextmanager
+async def killed(component: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+    cluster.components.kill_one(component)
+    yield
+    cluster.components.start_one(component)
+
+
+@asynccontextmanager
+async def store_failing(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+    await cluster.store.faults.fill_quota()
+    yield
+    await cluster.store.faults.free_quota()
+
+
+@asynccontextmanager
+async def store_unreachable(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+    await cluster.store.faults.kill(0)
+    yield
+    await cluster.store.start_member(0)
+    await cluster.store.wait_leader()
+
+
+@asynccontextmanager
+async def store_paused(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+    await cluster.store.faults.pause(0)
+    yield
+    await cluster.store.faults.resume(0)
+
+
+OUTAGES: dict[str, Outage] = {
+    **{
+        f"{name} {fault.__name__}": partial(fault, user_agent)
+        for name, user_agent in USER_AGENTS.items()
+        for fault in (failing, unreachable, paused)
+    },
+    "scheduler killed": partial(killed, "scheduler"),
+    "controllers killed": partial(killed, "controllers"),
+    "API server unreachable": partial(unreachable, "kube*"),
+    "store failing": store_failing,
+    "store unreachable": store_unreachable,
+    "store paused": store_paused,
+}

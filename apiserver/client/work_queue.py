@@ -7,6 +7,7 @@
 `add_after` delays an add. `add_rate_limited` delays it by 5 ms · 2ⁿ up to 1000 s, where n is how often the key has failed since
 `forget` (client-go's ItemExponentialFailureRateLimiter). Of several pending delays of a key, the shortest counts. If the key is
 processed before that, the delay is dropped, because the reconcile function decides anew when it must be called again.
+After a server error, `run` retries within OUTAGE_DELAY_S, so that the work resumes soon after a long outage.
 Informer handlers call `add`; workers call `get`, and `done` in every case. Source of the rules: client-go util/workqueue.
 """
 
@@ -18,12 +19,15 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
 from apiserver.client.timing import TimerClock, TimerHandle
+from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.timing.clock import back_off_s
 
 Key = TypeVar("Key", bound=Hashable)
 
 BASE_DELAY_S = 0.005
 MAX_DELAY_S = 1000.0
+OUTAGE_DELAY_S = 60.0
+"""In Kubernetes, a long outage ends the leader election, and the restart resets every backoff."""
 
 
 class QueueClosedError(Exception):
@@ -165,6 +169,8 @@ class WorkQueue(Generic[Key]):
             except Exception as error:
                 report(key, error)
                 self.add_rate_limited(key)
+                if isinstance(error, ServerUnreachableError) or (isinstance(error, StatusError) and error.code >= 500):
+                    self.add_after(key, OUTAGE_DELAY_S)
             else:
                 self.forget(key)
             finally:

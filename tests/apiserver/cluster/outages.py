@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
 from apiserver.cluster import AsyncLocalCluster
+from apiserver.server.storage import object_store, store_watch
 
 Outage = Callable[[AsyncLocalCluster], AbstractAsyncContextManager[None]]
 
@@ -55,6 +57,8 @@ async def store_unreachable(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     yield
     await cluster.store.start_member(0)
     await cluster.store.wait_leader()
+    # The server retries calls to the store in real time. Its timers are due before this one, however slow the host is.
+    await asyncio.sleep(max(object_store.MAX_PAUSE_S, store_watch.RETRY_S))
 
 
 @asynccontextmanager

@@ -98,7 +98,7 @@ async def scaling(world: World) -> None:
 
 async def job(world: World) -> None:
     """One of its pods fails."""
-    with world.cluster.fleet.pods("job-name=work").fail():
+    with world.cluster.fleet.pods("job-name=work").keep_running():
         await world.apply("""
             apiVersion: batch/v1
             kind: Job
@@ -107,7 +107,10 @@ async def job(world: World) -> None:
               completions: 2
               template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}
         """)
-        await world.until("pods", lambda pods: any(status(pod, "phase") == "Failed" for pod in pods))
+        await world.until("pods", running(1))
+        (first,) = await world.cluster.objects.list("pods")
+        with world.cluster.fleet.pods(name=first["metadata"]["name"]).fail():
+            await world.until("pods", lambda pods: any(status(pod, "phase") == "Failed" for pod in pods))
     with world.cluster.fleet.pods("job-name=work").finish():
         await world.until("job/work", has("Complete"))
 
@@ -145,7 +148,7 @@ async def stateful_set(world: World) -> None:
     await world.apply(manifest)
     await world.until("statefulset/db", lambda db: status(db, "readyReplicas") == 2)
     await world.apply(manifest.replace("db:1", "db:2"))
-    await world.until("statefulset/db", lambda db: status(db, "currentRevision") == status(db, "updateRevision"))
+    await world.until("statefulset/db", lambda db: status(db, "updatedReplicas") == status(db, "currentReplicas") == 2)
     await world.until("pods", running(2))
 
 
@@ -173,6 +176,7 @@ async def preemption(world: World) -> None:
         metadata: {name: NAME}
         spec:
           priorityClassName: CLASS
+          tolerations: [{operator: Exists}]  # otherwise the victim depends on which node returns first from an outage
           containers: [{name: c, image: i, resources: {requests: {cpu: "CPU"}}}]
     """
     node = await world.cluster.objects.get("node/node-0") or {}

@@ -25,13 +25,22 @@ from apiserver.cluster import AsyncLocalCluster
 from apiserver.server.traffic import FaultRule, Faults
 from kvcluster.timing.steerable_clock import SteerableClock
 from tests.apiserver.cluster.outages import OUTAGES
-from tests.apiserver.cluster.scenarios import DEPLOYMENT, SCENARIOS, Scenario, World, autoscaling, devices, running
+from tests.apiserver.cluster.scenarios import (
+    DEPLOYMENT,
+    SCENARIOS,
+    Scenario,
+    World,
+    autoscaling,
+    devices,
+    job,
+    rollout,
+    running,
+)
 
 FAULTS = ("refused", "delayed", "cut", "watches break", "watches expire")
 OWN = "kube*"
 """The user agents of the scheduler, the controllers and the nodes."""
 DELAY_S = 8.0
-"""Less than the 10 s after which a Job replaces a failed pod: the scenario ends the failures when it sees the first one."""
 LATE_S = 5.0
 """How much longer a scenario may take than without a fault, besides the delay of a request."""
 RETRY_S = {autoscaling: 15.0, devices: 10.0}
@@ -44,7 +53,7 @@ RECOVERY_S = 90.0
 
 VOLATILE = re.compile(
     r"metadata\.(managedFields|.*[gG]eneration|labels\.topology).*"
-    r"|.*(uid|UID|I[DP]s?|[gG]eneration|resourceVersion|nodeName|\.ip|Time(stamp)?)"
+    r"|.*(uid|UID|I[DP]s?|[gG]eneration|resourceVersion|nodeName|selected-node|Statuses\.resourceClaimName|\.ip|Time(stamp)?)"
 )
 """Fields that differ in every run."""
 GENERATED = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|\b\d{8}\b|\d{4}-\d\d-\d\dT[\d:.]+Z")
@@ -239,11 +248,10 @@ def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
 
 
 CLOCK = SteerableClock("manual")
+SLOW = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 
-@pytest.mark.parametrize(
-    "count", [1, pytest.param(None, marks=[pytest.mark.slow, pytest.mark.timeout(3600)], id="all")]
-)
+@pytest.mark.parametrize("count", [1, pytest.param(None, marks=SLOW, id="all")])
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_one_fault_changes_neither_the_end_nor_the_time(
     runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, count: int | None
@@ -263,9 +271,12 @@ def test_one_fault_changes_neither_the_end_nor_the_time(
 
 
 @pytest.mark.parametrize(
-    "count", [1, pytest.param(None, marks=[pytest.mark.slow, pytest.mark.timeout(3600)], id="all")]
+    ("scenario", "count"),
+    [
+        *(pytest.param(each, 2, id=each.__name__) for each in (rollout, job)),
+        *(pytest.param(each, None, marks=SLOW, id=f"{each.__name__}-all") for each in SCENARIOS),
+    ],
 )
-@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_no_long_fault_changes_the_end(
     runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, count: int | None
 ):
@@ -299,5 +310,20 @@ def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster:
         assert running(3)(await cluster.objects.list("pods"))
         reasons = {event["reason"] for event in await cluster.objects.list("events")}
         assert ("NodeNotReady" in reasons) == outage.startswith("nodes")
+
+    runner.run(check())
+
+
+def test_controllers_resume_soon_however_long_their_backoff_has_grown(
+    runner: asyncio.Runner, cluster: AsyncLocalCluster
+):
+    async def check() -> None:
+        await cluster.reset()
+        await cluster.clock.advance(1)
+        async with OUTAGES["controllers failing"](cluster):
+            await World(cluster).apply(DEPLOYMENT)
+            await cluster.clock.advance(minutes=11)  # an exponential backoff would retry after 655 s and after 1,310 s
+        await cluster.clock.advance(RECOVERY_S)
+        assert running(3)(await cluster.objects.list("pods"))
 
     runner.run(check())

@@ -7,11 +7,12 @@ as soon as the server serves them.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import linecache
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from apiserver.client import (
     Client,
@@ -26,6 +27,7 @@ from apiserver.client import (
     load_manifests,
 )
 from apiserver.cluster.waiting import wait_for
+from apiserver.diagnosis.conditions import explain_staleness, list_conditions, match_condition, status_of
 from apiserver.diagnosis.progress import explain, find_unready
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
@@ -128,41 +130,54 @@ class ObjectCommands:
 
         Does nothing if the object does not exist. Raises TimeoutError.
         """
-        resource, name, where = await self.reference(reference, namespace)
-        try:
-            await self._client.delete(resource.name, name, where, propagation_policy="Background")
-        except StatusError as error:
-            if error.reason != "NotFound":
-                raise
-            return
-        await self.wait(reference, "deleted", namespace=namespace, timeout_s=timeout_s)
+        target = await self.reference(reference, namespace)
+        resource, name, where = target
+        with ignoring("NotFound"):
+            result = await self._client.delete(resource.name, name, where, propagation_policy="Background")
+            if is_deleting(result):  # otherwise it is gone already
+                await self._watch_until(reference, target, result, "deleted", timeout_s)
 
     async def wait(
         self, reference: str, until: Until = "exists", *, namespace: str = "default", timeout_s: float = WAIT_S
     ) -> Object:
         """Waits for an object and returns it ({} if it is deleted).
 
+        As with `kubectl wait`, a condition does not count while its `observedGeneration`, or else that of the status, is older
+        than the object's generation. An object counts as deleted also if another one has taken its name.
+
         until: a condition that becomes True ("Available", "Ready", "Complete"), or another value ("Ready=False"); a phase
         ("Running", "Succeeded"); both in upper or lower case; "exists"; "deleted"; or a function of the object. timeout_s: in
-        real time. Raises TimeoutError, which describes the object.
+        real time. Raises TimeoutError, which describes the object, and TypeError for a coroutine function.
         """
-        resource, name, where = await self.reference(reference, namespace)
-        last = [await self.get(reference, namespace=namespace)]
-        if _matches(last[0], until):
-            return last[0] or {}
+        if inspect.iscoroutinefunction(until):
+            raise TypeError("until must not be a coroutine function: its result would always be true")
+        target = await self.reference(reference, namespace)
+        found = await self.get(reference, namespace=namespace)
+        if _matches(target.resource.kind, found, until):
+            return found or {}
+        return await self._watch_until(reference, target, found, until, timeout_s)
+
+    async def _watch_until(
+        self, reference: str, target: Reference, first: Object | None, until: Until, timeout_s: float
+    ) -> Object:
+        """The watch behind `wait` and `delete`. first: the object as it was before."""
+        (resource, name, where), last = target, first
 
         def is_done(found: Collection[Object]) -> bool:
-            last[0] = next(iter(found), None)
-            return _matches(last[0], until)
+            nonlocal last
+            last = next(iter(found), None)
+            if until == "deleted" and first and last and last["metadata"].get("uid") != first["metadata"].get("uid"):
+                last = None
+            return _matches(resource.kind, last, until)
 
         try:
             async with asyncio.timeout(timeout_s):
                 await wait_for(self._client, resource.name, is_done, where, field_selector=f"metadata.name={name}")
         except TimeoutError:
             wanted = until if isinstance(until, str) else _name_of(until)
-            why = await self._explain(resource.kind, last[0], until) or _describe(last[0])
+            why = await self._explain(resource.kind, last, until) or _describe(last)
             raise TimeoutError(clean(f"{reference} is not {wanted} after {timeout_s:g} s: {why}")) from None
-        return last[0] or {}
+        return last or {}
 
     async def why(self, reference: str = "", *, namespace: str | None = None) -> str:
         """Says why an object is not ready, in one line; "" if it is. Without an object: a line for each that is not ready.
@@ -218,7 +233,7 @@ def _without_derived(obj: Object) -> Object:
     return {**obj, "metadata": metadata}
 
 
-def _matches(obj: Object | None, until: Until) -> bool:
+def _matches(kind: str, obj: Object | None, until: Until) -> bool:
     if until == "deleted":
         return obj is None
     if obj is None:
@@ -227,27 +242,28 @@ def _matches(obj: Object | None, until: Until) -> bool:
         return bool(until(obj))
     if until == "exists":
         return True
-    type, _, value = until.lower().partition("=")
-    status = obj.get("status") or {}
-    for condition in status.get("conditions") or ():
-        if condition["type"].lower() == type:
-            return condition["status"].lower() == (value or "true") and _is_observed(obj)
-    return (status.get("phase") or "").lower() == until.lower()
-
-
-def _is_observed(obj: Object) -> bool:
-    """Whether the status is up to date: a Deployment that was just changed still has its old conditions."""
-    observed = (obj.get("status") or {}).get("observedGeneration")
-    return observed is None or observed >= obj["metadata"].get("generation", 0)
+    name, equals, value = until.lower().partition("=")
+    condition = match_condition(obj, name)
+    if condition is not None:
+        return condition["status"].lower() == (value if equals else "true") and not explain_staleness(obj, condition)
+    phase = status_of(obj).get("phase")
+    is_current = kind == "Pod" or not explain_staleness(
+        obj
+    )  # the phase of a pod does not depend on changes of its spec
+    return isinstance(phase, str) and phase.lower() == until.lower() and is_current
 
 
 def _describe(obj: Object | None) -> str:
+    """The phase and the conditions of an object; without them, the simple fields of its status."""
     if obj is None:
         return "it does not exist"
-    status: dict[str, Any] = obj.get("status") or {}
-    conditions = [
-        f"{condition['type']}={condition.get('status')} ({condition.get('reason', '')}: {condition.get('message', '')})"
-        for condition in status.get("conditions") or ()
-    ]
-    phase = [f"phase {status['phase']}"] if "phase" in status else []
-    return "; ".join(phase + conditions) or "it has no status"
+    status = status_of(obj)
+    if not status:
+        return "it has no status"
+    parts = [f"phase {status['phase']}"] if "phase" in status else []
+    for condition in list_conditions(obj):
+        cause = f"{condition.get('reason', '')}: {condition.get('message', '')}"
+        stale = explain_staleness(obj, condition)
+        parts.append(f"{condition['type']}={condition['status']} ({cause})" + (f", but {stale}" if stale else ""))
+    fields = ", ".join(f"{name}={value}" for name, value in status.items() if not isinstance(value, dict | list))
+    return "; ".join(parts) or f"it has no conditions and no phase; its status: {fields or ', '.join(status)}"

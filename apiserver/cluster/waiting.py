@@ -182,7 +182,7 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unre
             waited = [each for each in objects if each["metadata"]["uid"] in wanted[kind]]
             ready[kind] = sum(map(_count_ready, waited))
             note(ready.total())
-            return all(each.get("status") and not find_state(kind, each) for each in waited)
+            return not any(find_state(kind, each) for each in waited)
 
         with suppress(TimeoutError):
             async with while_growing() as note:

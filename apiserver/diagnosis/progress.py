@@ -15,11 +15,13 @@ import asyncio
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from apiserver.client import Client, Object, controller_of, find_condition, is_deleting, is_finished
+from apiserver.client import Client, Object, controller_of, is_deleting, is_finished, resource_name
+from apiserver.diagnosis.conditions import explain_staleness, match_condition
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects
 from apiserver.diagnosis.readiness import NOT_SEEN, Obstacle, explain_pod, find_state, name_of
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.objects.meta import split_api_version
 from apiserver.scheduler import Simulation
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
@@ -65,17 +67,13 @@ class Progress:
         finalizers = obj["metadata"].get("finalizers")
         if is_deleting(obj) and finalizers:
             return Obstacle("it is being deleted", f"finalizers remain: {', '.join(finalizers)}", obj)
+        if not _is_known(kind, obj):
+            return _explain_by_convention(obj)
         if kind == "Pod":
             return self._explain_pod(obj)
         if kind in EXPLAIN:
             return EXPLAIN[kind](self._known, self.explain, obj)
-        if kind in RESOURCES:
-            return self._explain_workload(kind, obj)
-        for condition in filter(None, (find_condition(obj, "Ready"), find_condition(obj, "Available"))):
-            if condition.get("status") != "True":  # by convention, also of custom resources
-                why = condition.get("message") or condition.get("reason", "")
-                return Obstacle(f"not {condition['type']}", why, obj)
-        return None
+        return self._explain_workload(kind, obj)
 
     def _explain_workload(self, kind: str, obj: Object) -> Obstacle | None:
         state, metadata = find_state(kind, obj), obj["metadata"]
@@ -104,6 +102,26 @@ class Progress:
             if claim is not None and (below := self.explain("PersistentVolumeClaim", claim)):
                 return below._replace(state=state, why=f"{why} persistentvolumeclaim/{name} is {below}")
         return Obstacle(state, why, pod)
+
+
+def _is_known(kind: str, obj: Object) -> bool:
+    """Whether the object is of a kind in RESOURCES, and not of a custom kind with the same name, such as Knative's Service."""
+    if kind not in RESOURCES:
+        return False
+    return "apiVersion" not in obj or split_api_version(obj["apiVersion"])[0] == resource_name(RESOURCES[kind]).group
+
+
+def _explain_by_convention(obj: Object) -> Obstacle | None:
+    """Judges any object by its conditions Ready and Available, and by the generation that its status describes."""
+    conditions = [found for name in ("Ready", "Available") if (found := match_condition(obj, name))]
+    for condition in conditions or [{}]:
+        if stale := explain_staleness(obj, condition):
+            return Obstacle(stale, "", obj)
+        if condition and condition["status"].lower() != "true":
+            return Obstacle(
+                f"not {condition['type']}", str(condition.get("message") or condition.get("reason") or ""), obj
+            )
+    return None
 
 
 async def read_progress(client: Client, namespace: str | None = None) -> Progress:

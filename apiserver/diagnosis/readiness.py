@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
+from apiserver.diagnosis.conditions import explain_staleness
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import is_condition_true
 
@@ -56,7 +57,9 @@ def find_state(kind: str, obj: Object) -> str:
     """How far a workload, a claim or a node is, such as "1 of 3 pods are ready"; "" if it is ready or done."""
     spec, status = obj.get("spec") or {}, obj.get("status") or {}
     if kind == "Pod":
-        return "" if is_ready(obj) or status.get("phase") == "Succeeded" else pod_status(obj)
+        if is_ready(obj):
+            return "" if is_deleting(obj) else explain_staleness(obj, find_condition(obj, "Ready"))
+        return "" if status.get("phase") == "Succeeded" else pod_status(obj)
     if kind == "Node":
         return "" if is_ready(obj) else "NotReady"
     if kind == "PersistentVolumeClaim":
@@ -65,7 +68,10 @@ def find_state(kind: str, obj: Object) -> str:
         if is_condition_true(obj, "Failed"):
             return f"failed: {(find_condition(obj, 'Failed') or {}).get('message', '')}"
         return "" if spec.get("suspend") or is_condition_true(obj, "Complete") else NOT_COMPLETE
-    return _count_pods(kind, spec, status) if kind in SCALED else ""
+    if kind not in SCALED:
+        return ""
+    is_seen = "observedGeneration" in status or "generation" not in obj["metadata"]
+    return _count_pods(kind, spec, status) or (explain_staleness(obj) if is_seen else "it has no status yet")
 
 
 def rate_pod(pod: Object) -> str:
@@ -79,12 +85,21 @@ def rate_pod(pod: Object) -> str:
 
 def _count_pods(kind: str, spec: Object, status: Object) -> str:
     wanted = status.get("desiredNumberScheduled", 0) if kind == "DaemonSet" else spec.get("replicas", 1)
-    ready, updated = status.get("readyReplicas", status.get("numberReady", 0)), status.get("updatedReplicas", 0)
+    ready = status.get("readyReplicas", status.get("numberReady", 0))
     if ready < wanted:
         return f"{ready} of {wanted} pods are ready"
-    if kind == "Deployment" and not spec.get("paused") and not wanted <= updated == status.get("replicas", 0):
-        return "its rollout is not finished"
-    return ""
+    return "" if _is_rolled_out(kind, spec, status, wanted) else "its rollout is not finished"
+
+
+def _is_rolled_out(kind: str, spec: Object, status: Object, wanted: int) -> bool:
+    """Whether all pods that the controller replaces by itself have the current template, as for `kubectl rollout status`."""
+    updated = status.get("updatedNumberScheduled" if kind == "DaemonSet" else "updatedReplicas", 0)
+    if kind == "Deployment":
+        return bool(spec.get("paused") or wanted <= updated == status.get("replicas", 0))
+    strategy = spec.get("updateStrategy") or {}
+    if strategy.get("type") != "RollingUpdate":
+        return True
+    return bool(updated >= wanted - (strategy.get("rollingUpdate") or {}).get("partition", 0))
 
 
 def explain_pod(pod: Object, warnings: dict[str, str]) -> str:

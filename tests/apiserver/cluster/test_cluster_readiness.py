@@ -1,0 +1,141 @@
+"""`wait` and `why` call an object ready only if its status is about its current generation, as kubectl does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from apiserver.cluster import LocalCluster
+
+CONTROLLERS = "kube-controller-manager*"
+POD_SPEC = {"containers": [{"name": "web", "image": "nginx:1"}]}
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[LocalCluster]:
+    with LocalCluster(nodes=1, time="manual") as cluster:
+        yield cluster
+
+
+def apply_custom_object(kube: LocalCluster, status: object, kind: str = "Site") -> str:
+    """Stores a custom object of generation 2 with this status. Returns its reference."""
+    plural = f"{kind.lower()}s"
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {
+        "group": "example.com", "scope": "Namespaced", "names": {"plural": plural, "kind": kind},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }  # fmt: skip
+    crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "spec": spec}
+    obj = {"apiVersion": "example.com/v1", "kind": kind, "metadata": {"name": "a"}, "status": status}
+    kube.apply([{**crd, "metadata": {"name": f"{plural}.example.com"}}, obj, {**obj, "spec": {"size": 2}}])
+    return f"{plural}.example.com/a"
+
+
+def ready(**fields: object) -> dict[str, Any]:
+    return {"conditions": [{"type": "Ready", "status": "True", **fields}]}
+
+
+def workload(kind: str, image: str = "nginx:1") -> dict[str, Any]:
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "web", "image": image}]}}
+    spec = {"selector": {"matchLabels": {"app": "web"}}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "web"}, "spec": spec}
+
+
+KUBECTL_WAIT = [
+    (ready(), True),
+    (ready(observedGeneration=2), True),
+    (ready(observedGeneration=1), False),
+    (ready(observedGeneration=0), False),
+    ({**ready(), "observedGeneration": 1}, False),
+    ({**ready(observedGeneration=1), "observedGeneration": 2}, False),
+    ({**ready(observedGeneration=2), "observedGeneration": 1}, True),
+    ({**ready(), "observedGeneration": "1"}, True),
+    ({**ready(), "observedGeneration": True}, True),
+    ({**ready(observedGeneration="2"), "observedGeneration": 1}, False),
+    (ready(status=True), False),
+    ({"conditions": [{"status": "True"}, {"type": "Ready"}, {"type": "ready", "status": "true"}]}, True),
+    ({"conditions": ["Ready"]}, False),
+    ({"conditions": {"Ready": "True"}}, False),
+    ({"phase": 1}, False),
+    ("Ready", False),
+]
+"""The status of an object of generation 2, and whether `kubectl wait --for=condition=Ready` 1.34 returns."""
+
+
+@pytest.mark.parametrize(("status", "is_met"), KUBECTL_WAIT, ids=str)
+def test_wait_judges_a_condition_as_kubectl_does(kube: LocalCluster, status: object, is_met: bool):
+    reference = apply_custom_object(kube, status)
+    if is_met:
+        kube.wait(reference, "Ready", timeout_s=0)
+        assert kube.why(reference) == ""
+    else:
+        with pytest.raises(TimeoutError):
+            kube.wait(reference, "Ready", timeout_s=0)
+
+
+@pytest.mark.parametrize("status", [ready(observedGeneration=1), {"phase": "Ready", "observedGeneration": 1}], ids=str)
+async def test_a_stale_status_is_reported_as_such(kube: LocalCluster, status: object):
+    reference = apply_custom_object(kube, status)
+    assert kube.why(reference) == "its status is stale: it describes generation 1, not 2"
+    with pytest.raises(TimeoutError, match="it describes generation 1, not 2"):
+        await kube.aio.wait(reference, "Ready", timeout_s=0)
+
+
+@pytest.mark.parametrize("kind", ["Service", "Job"])
+def test_a_custom_kind_with_a_built_in_name_is_judged_by_its_conditions(kube: LocalCluster, kind: str):
+    reference = apply_custom_object(kube, ready(status="False", message="no route"), kind)
+    assert kube.why(reference) == "not Ready: no route"
+
+
+def test_the_timeout_for_a_missing_condition_shows_the_status(kube: LocalCluster):
+    kube.apply(workload("StatefulSet"))
+    kube.advance(seconds=5)
+    with pytest.raises(TimeoutError, match="it has no conditions and no phase; its status: .*readyReplicas=1"):
+        kube.wait("statefulset/web", "Ready", timeout_s=0)
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
+def test_a_changed_workload_is_not_ready_before_its_rollout_is_finished(kube: LocalCluster, kind: str):
+    kube.apply(workload(kind))
+    kube.advance(seconds=5)
+    assert kube.why() == ""
+    with kube.fail(503, resource="pods", user_agent=CONTROLLERS):  # no pod is replaced
+        with kube.fail(503, resource=f"{kind.lower()}s", user_agent=CONTROLLERS):
+            kube.apply(workload(kind, "nginx:2"))
+            assert "its status is stale" in kube.why()
+        kube.advance(seconds=60)
+        assert kube.why().startswith(f"{kind.lower()}/web: its rollout is not finished")
+    kube.advance(minutes=10)
+    assert kube.why() == ""
+
+
+def test_a_changed_pod_is_ready_when_its_kubelet_has_seen_the_change(kube: LocalCluster):
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": POD_SPEC}
+    kube.apply(pod)
+    kube.wait("pod/web", "Ready")
+    with kube.hang(user_agent="kubelet*"):
+        kube.apply({**pod, "spec": {**POD_SPEC, "activeDeadlineSeconds": 600}})
+        assert "its status is stale" in kube.why("pod/web")
+        kube.wait("pod/web", "Running", timeout_s=0)
+    for condition in ("Ready", "PodScheduled", "Initialized"):
+        kube.wait("pod/web", condition)
+
+
+def test_a_coroutine_function_is_no_predicate(kube: LocalCluster):
+    """Its result would always be true."""
+
+    async def never(obj: object) -> bool:
+        return False
+
+    with pytest.raises(TypeError, match="must not be a coroutine function"):
+        kube.wait("node/node-0", never)
+
+
+def test_an_object_is_deleted_also_if_another_has_taken_its_name(kube: LocalCluster):
+    kube.settle()
+    before = kube.wait("serviceaccount/default")
+    with kube.delay(0.1, verb="get", resource="serviceaccounts", user_agent="test*"):  # its controller is faster
+        kube.delete("serviceaccount/default", timeout_s=5)
+    assert kube.wait("serviceaccount/default")["metadata"]["uid"] != before["metadata"]["uid"]

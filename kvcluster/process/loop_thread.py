@@ -287,6 +287,8 @@ def blocking(method: Callable[Concatenate[Any, P], R], of: str = "") -> Method[P
 def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] | None = None) -> Any:
     """Creates a method of a front end that calls `method` of the inner object in its loop and waits for the result.
 
+    If the class of the object overrides the method, the override is called.
+
     of: the attribute of the inner object that has the method, such as "traffic.faults". handle: for a result whose own methods
     must be called in the loop, too.
     """
@@ -294,7 +296,7 @@ def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] |
 
     @functools.wraps(method)
     def in_loop(inner: object, *arguments: Any, **options: Any) -> Any:
-        return method(find(inner) if find else inner, *arguments, **options)
+        return _bind(method, find(inner) if find else inner)(*arguments, **options)
 
     @functools.wraps(method)
     def call(self: Caller, *arguments: Any, **options: Any) -> Any:
@@ -303,3 +305,10 @@ def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] |
     in_loop.handle = handle  # type: ignore[attr-defined]
     call.in_loop = in_loop  # type: ignore[attr-defined]
     return call
+
+
+def _bind(method: Callable[..., Any], target: object) -> Callable[..., Any]:
+    """Looks a method up on the object, which finds overrides. A plain function gets the object as its first argument."""
+    name = method.__name__
+    is_method = any(vars(each).get(name) is method for each in type(target).__mro__)
+    return getattr(target, name) if is_method else functools.partial(method, target)

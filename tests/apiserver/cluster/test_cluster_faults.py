@@ -125,6 +125,16 @@ def test_a_request_hangs_until_the_block_ends(kube: LocalCluster, core: CoreV1Ap
     call.result()
 
 
+@pytest.mark.parametrize("hold", [lambda kube: kube.hang(verb="create"), lambda kube: kube.delay(3600, verb="create")])
+def test_ending_a_fault_releases_its_requests(kube: LocalCluster, core: CoreV1Api, pool: Executor, hold: Any):
+    fault = hold(kube)
+    call = pool.submit(create, core)
+    fault.wait()
+    fault.end()
+    kube.wait("secret/login")
+    call.result()
+
+
 def test_the_response_to_a_successful_request_is_lost(kube: LocalCluster, core: CoreV1Api):
     with kube.cut(verb="create"), pytest.raises(ProtocolError):
         create(core)

@@ -64,13 +64,13 @@ from kvcluster.mvcc import DELETE
 from kvcluster.mvcc import Event as StoredEvent
 from kvcluster.mvcc import KeyValue as StoredKeyValue
 from kvcluster.rpc import RpcServices
-from kvcluster.watch import Subscription
+from kvcluster.watch import State, Subscription
 
 YIELD_EVERY = 100
 PAUSE_S = 0.02
 """Pause before a read is repeated that failed because the leader changed."""
 PROGRESS_RETRY_S = 0.1
-"""Pause before a progress notification is tried again, for a watcher that has not caught up."""
+"""Delay before a progress notification is tried again, for a watcher that waits for a member or for its start revision."""
 PROGRESS_INTERVAL_S = 600.0
 """etcd's --watch-progress-notify-interval."""
 
@@ -349,6 +349,7 @@ class EmbeddedWatcher:
         self._timer: asyncio.TimerHandle | None = None
         self._ticker: asyncio.TimerHandle | None = None
         self._has_received = False
+        self._wants_progress = False
 
     def __aiter__(self) -> EmbeddedWatcher:
         return self
@@ -362,6 +363,7 @@ class EmbeddedWatcher:
         return _new_tuple(Event, (event.type == DELETE, _record(event.kv), None if prev is None else _record(prev)))
 
     async def request_progress(self) -> None:
+        self._wants_progress = True
         self._send_progress()
 
     async def close(self) -> None:
@@ -423,22 +425,30 @@ class EmbeddedWatcher:
         if self._subscription is not None and self._shell is not None and self.member is not None:
             self.member.hub.resume(self._subscription)
             self._shell.wake()
+            self._send_progress()
 
     def _is_synced(self) -> bool:
         subscription, member = self._subscription, self.member
         return subscription is not None and member is not None and member.hub.is_synced(subscription)
 
     def _send_progress(self) -> None:
-        """Sends a progress notification now, or as soon as the watcher has caught up."""
+        """Sends a requested progress notification now, or as soon as the watcher has caught up."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if self._queue.is_over:
+        if self._queue.is_over or not self._wants_progress:
             return
         if self._is_synced() and not self._queue.is_full:
+            self._wants_progress = False
             self._put_progress()
-        else:
-            self._timer = asyncio.get_running_loop().call_later(PROGRESS_RETRY_S, self._send_progress)
+            return
+        self._timer = asyncio.get_running_loop().call_later(PROGRESS_RETRY_S, self._send_progress)
+        subscription, shell = self._subscription, self._shell
+        if shell is None or subscription is None:
+            return
+        if subscription.state is State.UNSYNCED and not subscription.is_full:
+            shell.member.chores.append(self._send_progress)  # runs after the hub's next step through the history
+            shell.wake()
 
     def _put_progress(self) -> None:
         assert self.member is not None

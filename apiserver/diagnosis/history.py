@@ -121,7 +121,8 @@ async def read_events(store: Client, after: int, only: bytes = b"") -> list[Even
             await watcher.request_progress()
             async for batch in watcher:
                 events += batch.events
-                if not batch.events and batch.revision >= newest:  # a progress notification: all events have arrived
+                # A remote store answers a progress request only when it is retried, so the newest event ends the wait, too.
+                if (batch.events[-1].kv.mod_revision if batch.events else batch.revision) >= newest:
                     return events
         except CompactedError as error:
             after = error.compact_revision

@@ -14,6 +14,7 @@ import pytest
 from kvcluster import AsyncCluster, errors
 from kvcluster.client import Client, KeyValue, prefix_end
 from tests.call_counter import CountedCalls
+from tests.waiting import WAIT_S
 
 
 @pytest.fixture
@@ -122,6 +123,25 @@ async def test_progress_is_reported_after_all_events(cluster: AsyncCluster):
             break
         revisions += [event.kv.mod_revision for event in batch.events]
     assert revisions == list(range(2, last.revision + 1)) and batch.revision == last.revision
+    await watcher.close()
+
+
+@pytest.mark.parametrize("count", [1, 30])
+async def test_progress_follows_the_history_without_a_timer(
+    cluster: AsyncCluster, monkeypatch: pytest.MonkeyPatch, count: int
+):
+    """Also if the history is larger than the watcher's queue."""
+    monkeypatch.setattr("kvcluster.embedded.PROGRESS_RETRY_S", 3600)
+    client = cluster.client()
+    for _ in range(count):
+        await client.put(b"a", bytes(1 << 20))
+    last = await client.put(b"other", b"1")
+    watcher = await client.watch(b"a", start_revision=2)
+    await watcher.request_progress()
+    async with asyncio.timeout(WAIT_S):
+        while (batch := await anext(watcher)).events:
+            count -= len(batch.events)
+    assert (count, batch.revision) == (0, last.revision)
     await watcher.close()
 
 

@@ -229,7 +229,7 @@ def _write_member(name: str, member: Any) -> Iterator[str]:
 def _write_class(name: str, owner: type, written: dict[object, str]) -> Iterator[str]:
     """written: the classes that come before, by the documentation of their arguments."""
     text, shared, rest = inspect.cleandoc(owner.__doc__ or "").partition("Arguments of several methods:")
-    is_tuple = "_fields" in vars(owner)
+    is_tuple = hasattr(owner, "_fields")
     makes: Any = owner.__new__ if is_tuple else owner.__init__  # type: ignore[misc]  # of this class, not of an object
     documentation = makes.__doc__ if _is_ours(makes) and not is_tuple else None
     same = written.setdefault(documentation, name) if documentation else name

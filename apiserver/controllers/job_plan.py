@@ -8,7 +8,7 @@ Source of the rules: Kubernetes pkg/controller/job (job_controller.go manageJob,
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
@@ -205,8 +205,8 @@ class Start(NamedTuple):
 class Plan(NamedTuple):
     """wait_s: seconds until a back-off ends and the Job has to be reconciled again."""
 
-    create: list[Start] = []  # noqa: RUF012 - never changed
-    delete: Objects = []  # noqa: RUF012
+    create: Sequence[Start] = ()
+    delete: Sequence[Object] = ()
     wait_s: float | None = None
 
 

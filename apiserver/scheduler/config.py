@@ -27,7 +27,8 @@ for one point is used for all points that it implements. The fields WITHOUT_EFFE
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.client import Client, TimerClock
@@ -63,7 +64,7 @@ class ProfileConfig(NamedTuple):
     # Names of default plugins that are not used, or "*".
     disabled: tuple[str, ...] = ()
     # Keyword arguments, by the name of the plugin.
-    args: dict[str, dict[str, Any]] = {}
+    args: Mapping[str, dict[str, Any]] = MappingProxyType({})
     # (extension point, plugin name or "*"): single extension points for which a plugin is not used.
     left_out: tuple[tuple[str, str], ...] = ()
 

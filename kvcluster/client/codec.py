@@ -164,7 +164,7 @@ def decode_events(events: Iterable[pb.Event]) -> list[Event]:
 
 
 def decode_lease_ttl(response: pb.LeaseTimeToLiveResponse) -> LeaseInfo:
-    return LeaseInfo(response.ID, response.TTL, response.grantedTTL, list(response.keys))
+    return LeaseInfo(response.ID, response.TTL, response.grantedTTL, response.keys)
 
 
 def decode_members(members: Iterable[pb.Member]) -> list[MemberInfo]:

@@ -11,7 +11,7 @@ also raises TimeoutError, and ConnectionLostError (an OSError) if no endpoint an
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol, TypedDict, Unpack
 
@@ -88,7 +88,7 @@ class DeleteResult(NamedTuple):
 
     deleted: int
     revision: int
-    prev_kvs: list[KeyValue] = []
+    prev_kvs: list[KeyValue]
 
 
 class PutIfResult(NamedTuple):
@@ -173,13 +173,20 @@ class WatchBatch(NamedTuple):
     revision: int
 
 
-class LeaseInfo(NamedTuple):
-    """ttl_s is -1 for a lease that does not exist (as in etcd's LeaseTimeToLive)."""
-
+class _LeaseFields(NamedTuple):
     id: int
     ttl_s: int
-    granted_ttl_s: int = 0
-    keys: list[bytes] = []
+    granted_ttl_s: int
+    keys: list[bytes]
+
+
+class LeaseInfo(_LeaseFields):
+    """ttl_s is -1 for a lease that does not exist (as in etcd's LeaseTimeToLive). Each result has its own list of keys."""
+
+    __slots__ = ()
+
+    def __new__(cls, id: int, ttl_s: int, granted_ttl_s: int = 0, keys: Iterable[bytes] = ()) -> LeaseInfo:
+        return super().__new__(cls, id, ttl_s, granted_ttl_s, list(keys))
 
 
 class MemberInfo(NamedTuple):

@@ -56,7 +56,8 @@ class KeepAlive:
 
     @property
     def is_lost(self) -> bool:
-        return self._lost is not None and self._lost.done()
+        """Whether the lease was lost while the block ran."""
+        return self._lost is not None and self._lost.done() and not self._lost.cancelled()
 
     async def lost(self) -> LeaseLost:
         """Waits until the lease is lost and returns the reason. For interrupt=False."""
@@ -106,7 +107,8 @@ class KeepAlive:
                 return
             except (OSError, EtcdError) as cause:  # TimeoutError and ConnectionLostError are OSErrors
                 if loop.time() - renewed_s >= self._ttl_s:
-                    self._end(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {cause or 'no answer'}")
+                    reason = str(cause) or "no answer"
+                    self._end(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}")
                     return
                 await asyncio.sleep(min(self._ttl_s / 10, max(renewed_s + self._ttl_s - loop.time(), 0)))
                 continue

@@ -344,7 +344,7 @@ class ProcessCluster:
             for url in seat.peer_urls
         )
         started = self._spawn(
-            member._replace(flags=member.flags | {"initial-cluster": cluster, "initial-cluster-state": "existing"})
+            member._replace(flags={**member.flags, "initial-cluster": cluster, "initial-cluster-state": "existing"})
         )
         self._seats.remember_members(self.members)
         if is_learner:

@@ -13,9 +13,10 @@ import fcntl
 import json
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from kvcluster.errors import KvClusterError
@@ -42,7 +43,7 @@ class MemberProcess(NamedTuple):
     client_url: str
     peer_url: str
     log: str
-    flags: dict[str, str] = {}
+    flags: Mapping[str, str] = MappingProxyType({})
 
 
 def default_state_dir() -> Path:
@@ -155,7 +156,7 @@ class StateFolder:
     def write(self, members: Sequence[MemberProcess], proxy: MemberProcess | None = None) -> None:
         """Replaces cluster.json."""
         state = {"members": [member._asdict() for member in members], "proxy": proxy and proxy._asdict()}
-        write_private_file(self._file, json.dumps(state, indent=2) + "\n")
+        write_private_file(self._file, json.dumps(state, indent=2, default=dict) + "\n")
 
     def save(self, member: MemberProcess) -> None:
         """Adds a member to cluster.json, or replaces the one with its name."""

@@ -92,7 +92,7 @@ async def _ask(config: ServerConfig, client_context: Any, secret: PeerSecret | N
         try:
             told = json.loads(await ask_membership(parse_url("initial-cluster", url), client_context, secret))
         except (OSError, ValueError, TimeoutError) as error:
-            failures.append(f"{url}: {error or type(error).__name__}")
+            failures.append(f"{url}: {str(error) or type(error).__name__}")
         else:
             has_answer = True
             yield told

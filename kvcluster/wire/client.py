@@ -13,6 +13,7 @@ not sent can safely be repeated elsewhere.
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from kvcluster.wire import codes, frames
@@ -38,7 +39,7 @@ class Outcome(NamedTuple):
     text: str
     payload: bytes = b""
     was_sent: bool = True
-    metadata: Metadata = {}
+    metadata: Metadata = MappingProxyType({})
 
     @property
     def ok(self) -> bool:

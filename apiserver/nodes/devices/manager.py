@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
+from types import MappingProxyType
 from typing import NamedTuple, TypeVar
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock
@@ -42,11 +43,11 @@ class ContainerDevices(NamedTuple):
     hooks    programs that should have run before its start, but have not
     """
 
-    env: Mapping[str, str] = {}
+    env: Mapping[str, str] = MappingProxyType({})
     mounts: Sequence[Mount] = ()
     devices: Sequence[DeviceNode] = ()
-    annotations: Mapping[str, str] = {}
-    cdi_env: Mapping[str, str] = {}
+    annotations: Mapping[str, str] = MappingProxyType({})
+    cdi_env: Mapping[str, str] = MappingProxyType({})
     groups: Sequence[int] = ()
     hooks: Sequence[str] = ()
 

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.client import Client, EventRecorder, Object, ServerUnreachableError, TimerClock
@@ -31,8 +32,8 @@ class NodeIdentity(NamedTuple):
     host: str = ""
     port: int = 0
     # In addition to the usual ones.
-    labels: Mapping[str, str] = {}
-    annotations: Mapping[str, str] = {}
+    labels: Mapping[str, str] = MappingProxyType({})
+    annotations: Mapping[str, str] = MappingProxyType({})
     # Set when the Node is created.
     taints: tuple[Object, ...] = ()
 

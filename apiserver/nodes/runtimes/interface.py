@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from types import MappingProxyType
 from typing import Literal, NamedTuple, Protocol
 
 from apiserver.nodes.runtimes.inside.kernel_files import MASKED_PATHS, READ_ONLY_PATHS
@@ -80,9 +81,9 @@ class SandboxConfig(NamedTuple):
     is_privileged: bool = False
     dns: DnsConfig = DnsConfig()
     ports: Sequence[PortMapping] = ()
-    sysctls: Mapping[str, str] = {}
-    labels: Mapping[str, str] = {}
-    annotations: Mapping[str, str] = {}
+    sysctls: Mapping[str, str] = MappingProxyType({})
+    labels: Mapping[str, str] = MappingProxyType({})
+    annotations: Mapping[str, str] = MappingProxyType({})
 
 
 class Sandbox(NamedTuple):
@@ -96,8 +97,8 @@ class Sandbox(NamedTuple):
     is_ready: bool
     created_s: float
     attempt: int = 0
-    labels: Mapping[str, str] = {}
-    annotations: Mapping[str, str] = {}
+    labels: Mapping[str, str] = MappingProxyType({})
+    annotations: Mapping[str, str] = MappingProxyType({})
 
 
 # Containers ---------------------------------------------------------------------------------------------------------
@@ -193,8 +194,8 @@ class ContainerConfig(NamedTuple):
     tty: bool = False
     stdin: bool = False
     stdin_once: bool = False
-    labels: Mapping[str, str] = {}
-    annotations: Mapping[str, str] = {}
+    labels: Mapping[str, str] = MappingProxyType({})
+    annotations: Mapping[str, str] = MappingProxyType({})
     target: str = ""
     oom_score: int = 0
 
@@ -214,8 +215,8 @@ class Container(NamedTuple):
     exit_code: int = 0
     reason: str = ""
     message: str = ""
-    labels: Mapping[str, str] = {}
-    annotations: Mapping[str, str] = {}
+    labels: Mapping[str, str] = MappingProxyType({})
+    annotations: Mapping[str, str] = MappingProxyType({})
 
 
 class Usage(NamedTuple):

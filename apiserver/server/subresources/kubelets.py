@@ -122,7 +122,7 @@ class Kubelets:
             raise build_refusal(response.status, text, pod, "pods/log")
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
             await session.close()
-            raise internal_error(f'Get "{url}": {error or "dial unix: i/o timeout"}') from error
+            raise internal_error(f'Get "{url}": {str(error) or "dial unix: i/o timeout"}') from error
         except BaseException:
             await session.close()
             raise

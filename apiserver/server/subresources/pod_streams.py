@@ -61,7 +61,7 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
             ]
             answer = await kubelets.upgrade(kubelet, f"{path}?{urlencode(query)}", sent)
     except (OSError, TimeoutError, ValueError) as error:
-        raise internal_error(f"error dialing backend: {error or 'dial unix: i/o timeout'}") from error
+        raise internal_error(f"error dialing backend: {str(error) or 'dial unix: i/o timeout'}") from error
     if answer.streams is None:
         text = answer.body.decode("utf-8", "replace")
         raise build_refusal(answer.status, text, target.name, f"pods/{target.subresource}")

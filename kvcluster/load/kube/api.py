@@ -110,7 +110,7 @@ def unreachable(url: str, error: BaseException) -> str:
         return f"{url}: its certificate is not trusted: {error.certificate_error}"
     if isinstance(error, aiohttp.ClientConnectorError):
         return f"{url}: {error.os_error.strerror or error.os_error}"
-    return f"{url}: {error or type(error).__name__}"
+    return f"{url}: {str(error) or type(error).__name__}"
 
 
 def error_text(status: int, payload: bytes) -> str:

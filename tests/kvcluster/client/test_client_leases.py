@@ -90,6 +90,12 @@ async def test_keep_alive_renews_until_the_block_ends():
         await fake.renewed.wait()
         assert not kept.is_lost
     assert fake.renewals == 1
+    assert not kept.is_lost
+
+
+def test_lease_results_do_not_share_their_keys():
+    LeaseInfo(1, 60).keys.append(b"mine")
+    assert LeaseInfo(2, 60).keys == []
 
 
 async def test_failed_renewal_is_repeated():
@@ -112,11 +118,15 @@ async def test_lost_lease_can_be_awaited_instead():
     async with keep_alive(fake, 0xABC, ttl_s=60, interrupt=False) as kept:  # type: ignore[arg-type]
         assert "abc is gone" in str(await kept.lost())
         assert kept.is_lost
+    assert kept.is_lost
 
 
-async def test_lease_is_lost_if_no_renewal_succeeds_for_its_ttl():
-    fake = FakeLease(errors.ConnectionLostError("refused"))
-    with pytest.raises(LeaseLost, match="could not be renewed for 1 s: refused"):
+@pytest.mark.parametrize(
+    ("error", "reason"), [(errors.ConnectionLostError("refused"), "refused"), (TimeoutError(), "no answer")]
+)
+async def test_lease_is_lost_if_no_renewal_succeeds_for_its_ttl(error: Exception, reason: str):
+    fake = FakeLease(error)
+    with pytest.raises(LeaseLost, match=f"could not be renewed for 1 s: {reason}"):
         async with keep_alive(fake, 1, ttl_s=1):  # type: ignore[arg-type]
             await asyncio.Event().wait()
 

@@ -54,7 +54,7 @@ def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
             for port in config.ports
         ],
         linux=pb.LinuxPodSandboxConfig(
-            sysctls=config.sysctls,
+            sysctls=dict(config.sysctls),
             security_context=pb.LinuxSandboxSecurityContext(
                 namespace_options=_namespaces(config),
                 privileged=config.is_privileged,

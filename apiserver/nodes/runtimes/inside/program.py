@@ -12,8 +12,9 @@ import signal
 import socket
 import sys
 import termios
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
+from types import MappingProxyType
 from typing import NamedTuple, NoReturn
 
 from apiserver.nodes.runtimes.inside import kernel
@@ -40,14 +41,14 @@ class Program(NamedTuple):
     user: int = 0
     group: int = 0
     volumes: list[Volume] | None = None
-    files: dict[str, str] = {}
+    files: Mapping[str, str] = MappingProxyType({})
     terminal: bool = False
     read_only: bool = False
     oom_score: int = 0
-    hidden: list[str] = []
+    hidden: Sequence[str] = ()
 
     def encode(self) -> bytes:
-        return json.dumps(self).encode()
+        return json.dumps(self, default=dict).encode()
 
 
 def decode_program(data: bytes) -> Program:
@@ -99,7 +100,7 @@ def run(streams: Streams, namespaces: dict[int, int], allowed: Allowed | None = 
         for kinds, descriptor in namespaces.items():
             kernel.enter(descriptor, kinds)
         if program.volumes is not None:
-            change_root(program.volumes, program.files, program.hidden, read_only=program.read_only)
+            change_root(program.volumes, dict(program.files), program.hidden, read_only=program.read_only)
         if program.terminal:
             _take_terminal()
         if namespaces:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.nodes.runtimes.inside.root_folder import Volume
@@ -36,7 +37,7 @@ class KnownImage(NamedTuple):
     """The usual program of an image. files: contents by path. user: the user id, if the pod sets none."""
 
     command: Sequence[str]
-    files: Mapping[str, str] = {}
+    files: Mapping[str, str] = MappingProxyType({})
     user: int = 0
 
 

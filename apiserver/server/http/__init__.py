@@ -4,7 +4,8 @@ connections              the HTTP server
 exchanges                one request on a connection, and its response
 parsing                  parses requests, and reads their bodies
 time_limits              of requests
-pipeline                 the steps that every request passes, and the choice of its handler
+pipeline                 the steps that every request passes
+routes                   finds the handler of a request
 requests, responses      a request and what it asks for; responses with objects, lists and errors
 long_lists               lists that are encoded while they are sent
 access                   authentication and authorization

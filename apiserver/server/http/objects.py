@@ -103,12 +103,7 @@ async def create(registry: Registry, request: Request, target: Target) -> Respon
     responder = Responder(registry, request, resource, READ_FORMS)
     options = write_options(request, "CreateOptions")
     obj = await read_object(request, resource, options.field_validation)
-    namespace = target.namespace
-    if resource.namespaced and not namespace:
-        namespace = obj["metadata"].get("namespace") or ""
-        if not namespace:
-            raise bad_request("an empty namespace may not be set during creation")
-    stored = await registry.create(resource, namespace, obj, options.write)
+    stored = await registry.create(resource, target.namespace, obj, options.write)
     return responder.object(stored, 201)
 
 

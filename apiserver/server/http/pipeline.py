@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from time import perf_counter
 from typing import Protocol
 
-from apiserver.errors import method_not_allowed, no_such_resource, too_large
+from apiserver.errors import no_such_resource, too_large
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import Gate
@@ -29,22 +29,14 @@ from apiserver.server.http.discovery import (
     find_root,
 )
 from apiserver.server.http.in_flight import READING, READING_METHODS, InFlight, Seat, too_many_requests
-from apiserver.server.http.objects import (
-    COLLECTION_HANDLERS,
-    OBJECT_HANDLERS,
-    PART_HANDLERS,
-    Handler,
-    Handlers,
-    find_object,
-)
+from apiserver.server.http.objects import OBJECT_HANDLERS, Handler, Handlers, find_object
 from apiserver.server.http.request_counts import RequestCounts, Series
-from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, Target
+from apiserver.server.http.requests import Request, Target
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_indented
+from apiserver.server.http.routes import find_handler, find_target
 from apiserver.server.registry import Registry, write_as
 from kvcluster.process.tasks import end_tasks
 
-PROXY = "proxy"
-"""The only subresource whose URL may have a longer path."""
 Serve = Callable[[Request], Awaitable[Response]]
 Extension = Callable[[Request, Serve], Awaitable[Response | None]]
 """(a request for no resource of this server, the handler for this server's documents) → another server's response, or None."""
@@ -98,7 +90,7 @@ class Pipeline:
         self._is_store_up = is_store_up
         self._writes: dict[asyncio.Future[Response], asyncio.Task[None]] = {}  # by what their clients wait for
         self._routed: Catalog | None = None  # the catalog that `_routes` is for
-        self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler | None, Series]] = {}
+        self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, Series]] = {}
 
     async def handle(self, request: Request) -> Response:
         intercept = self.interceptor
@@ -216,8 +208,8 @@ class Pipeline:
         info, catalog = request.info, self._registry.catalog
         if catalog is not self._routed:  # custom resources have changed
             self._routed, self._routes = catalog, {}
-        verb, group, version, plural, namespace, name, subresource, *_ = info
-        key = (verb, group, version, plural, subresource, bool(name), bool(namespace))
+        verb, group, version, plural, namespace, name, subresource, _, extra = info
+        key = (verb, group, version, plural, subresource, bool(name), bool(namespace), bool(extra))
         route = self._routes.get(key)
         if route is None:
             if not version or not catalog.serves(group, version):
@@ -225,34 +217,13 @@ class Pipeline:
             resource = catalog.find(group, version, plural)
             if resource is None:
                 raise no_such_resource()
-            route = self._routes[key] = resource, self._find_handler(resource, info), self._counts.find(info)
+            route = self._routes[key] = (
+                resource,
+                find_handler(resource, request, self._handlers),
+                self._counts.find(info),
+            )
         resource, handler, counts = route
-        if info.extra and subresource != PROXY:
-            raise no_such_resource()
-        if not resource.namespaced and namespace:
-            # The namespace in the path was authorized, so the request must be about that one.
-            if plural != NAMESPACES or namespace != name:
-                raise no_such_resource()
-            namespace = ""
-        if handler is None or (verb == "watch" and request.method not in READING_METHODS):
-            raise method_not_allowed()
-        return handler, Target(resource, namespace, name, subresource), counts
-
-    def _find_handler(self, resource: Resource, info: RequestInfo) -> Handler | None:
-        """The handler of the verb that was authorized; None if the resource does not have it. Raises NotFound."""
-        verb, verbs = info.verb, resource.verbs
-        if verb == PROXY:
-            raise no_such_resource()
-        if info.subresource:
-            subresource = resource.find_subresource(info.subresource)
-            if subresource is None:
-                raise no_such_resource()
-            table, verbs = self._handlers.get(subresource.name, PART_HANDLERS), subresource.verbs
-        elif resource.is_virtual:
-            table = self._handlers.get(f"{resource.plural}.{resource.group}") or self._handlers.get(resource.plural, {})
-        else:
-            table = OBJECT_HANDLERS if info.name else COLLECTION_HANDLERS
-        return table.get(verb) if verb in verbs or verb == OTHER_VERB else None
+        return handler, find_target(resource, request), counts
 
     async def _find_own_page(self, request: Request) -> Response:
         """Documents about the server: discovery, OpenAPI, health and metrics."""

@@ -266,7 +266,7 @@ async def test_a_timeout_of_100000_digits_is_rejected(http, wire):
 
 async def test_a_head_request_for_a_watch_gets_no_events(http, wire):
     wire.send(f"HEAD {CONFIGMAPS}?watch=1 HTTP/1.1\r\n{HEADERS}\r\nGET /healthz HTTP/1.1\r\n{HEADERS}\r\n")
-    assert (await wire.response())[0] == 200
+    assert (await wire.reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 405")
     assert (await wire.response())[2] == b"ok"
 
 

@@ -1,0 +1,103 @@
+"""Finds the handler of a request to a resource.
+
+A path that the resource does not have is a 404, and a method that the path does not have is a 405. Kubernetes registers each
+path of a built-in resource, but dispatches requests to custom resources by their verb, so the two differ in details.
+
+Source of the rules: Kubernetes, apiserver/pkg/endpoints/installer.go and apiextensions-apiserver/pkg/apiserver.
+"""
+
+from __future__ import annotations
+
+from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
+from apiserver.objects.kinds import Resource
+from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, PART_HANDLERS, Handler, Handlers
+from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, Target
+
+PROXY = "proxy"
+"""The only subresource of built-in resources that takes every method and a longer path."""
+_ACROSS_NAMESPACES = ("list", "watch")
+"""The only verbs that a namespaced resource has without a namespace."""
+
+
+def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Handler:
+    """Returns the handler of the verb that was authorized.
+
+    The result depends on whether the path has a namespace, a name and further segments, but not on their values.
+
+    Args:
+        resource: The resource that the path names.
+        request: The request.
+        handlers: The handlers of subresources that are not a part of their object, and of resources that are not stored.
+
+    Raises:
+        StatusError: NotFound, MethodNotAllowed, or BadRequest for a write to a custom resource that lacks the name.
+    """
+    info = request.info
+    if not resource.namespaced:
+        _check_cluster_scope(request)
+    if info.verb == PROXY:
+        raise no_such_resource()
+    if resource.is_custom:
+        _check_custom_path(resource, info)
+    else:
+        _check_builtin_path(resource, request)
+    subresource = resource.find_subresource(info.subresource)
+    if subresource is not None:
+        table, verbs = handlers.get(subresource.name, PART_HANDLERS), subresource.verbs
+    elif resource.is_virtual:
+        table, verbs = handlers.get(resource.full_name) or handlers.get(resource.plural, {}), resource.verbs
+    else:
+        table, verbs = OBJECT_HANDLERS if info.name else COLLECTION_HANDLERS, resource.verbs
+    if info.verb not in table or info.verb not in (*verbs, OTHER_VERB):
+        raise method_not_allowed()
+    return table[info.verb]
+
+
+def _check_cluster_scope(request: Request) -> None:
+    """The path of a cluster-scoped resource has no namespace, unless the request is for that Namespace itself."""
+    info = request.info
+    if not info.namespace:
+        return
+    is_nested = f"/{NAMESPACES}/{info.namespace}/{NAMESPACES}" in request.path
+    if info.resource != NAMESPACES or info.namespace != info.name or is_nested:
+        raise no_such_resource()
+
+
+def _check_builtin_path(resource: Resource, request: Request) -> None:
+    info = request.info
+    if info.subresource and (info.verb == "watch" or resource.find_subresource(info.subresource) is None):
+        raise no_such_resource()
+    if (info.name and "get" not in resource.verbs) or (info.extra and info.subresource != PROXY):
+        raise no_such_resource()
+    if info.verb == "watch" and "watch" not in resource.verbs and f"/{info.version}/watch/" in request.path:
+        raise no_such_resource()
+    if resource.namespaced and not info.namespace:
+        if info.name or "list" not in resource.verbs:
+            raise no_such_resource()
+        if info.verb not in _ACROSS_NAMESPACES:
+            raise method_not_allowed()
+
+
+def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
+    if resource.namespaced and not info.namespace and info.verb not in _ACROSS_NAMESPACES:
+        raise no_such_resource()
+    if info.subresource and resource.find_subresource(info.subresource) is None:
+        raise not_found(resource.group, resource.plural, info.name)
+    if not info.name and info.verb in ("update", "patch"):
+        raise bad_request("name must be provided")
+
+
+def find_target(resource: Resource, request: Request) -> Target:
+    """Returns the object or collection of a request that has a handler. Checks what `find_handler` does not depend on.
+
+    Raises:
+        StatusError: NotFound or MethodNotAllowed.
+    """
+    info, method = request.info, request.method
+    if not resource.namespaced:
+        _check_cluster_scope(request)
+    if info.subresource != PROXY:
+        is_head = method == "HEAD"
+        if (is_head and not resource.is_custom) or (info.verb == "watch" and method != "GET" and not is_head):
+            raise method_not_allowed()
+    return Target(resource, info.namespace if resource.namespaced else "", info.name, info.subresource)

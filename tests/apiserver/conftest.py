@@ -38,6 +38,7 @@ class Stream:
         self.status = error.code if error is not None else source.status if source is not None else 200
         self.lines: asyncio.Queue[bytes | None] = asyncio.Queue()
         self.closed = False
+        self.path = ""
         self._source = source
         self._copying = asyncio.create_task(self._copy()) if source is not None else None
         if error is not None:
@@ -112,6 +113,12 @@ class FaultyApi:
             stream.lines.put_nowait(None)
         self.streams.clear()
 
+    def inject(self, what: str, event: Object) -> None:
+        """Sends an event to every open watch whose path contains `what`."""
+        for stream in self.streams:
+            if what in stream.path:
+                stream.lines.put_nowait(json.dumps(event).encode())
+
     def compact(self) -> None:
         """Makes watches from any resourceVersion before the current one fail with 410."""
         self.compacted = self.version
@@ -164,6 +171,7 @@ class FaultyApi:
         if int(parameters.get("resourceVersion") or 0) < self.compacted:
             return Stream(None, expired("too old resource version"))
         stream = Stream(await self._transport.stream(method, path, query=query, headers=headers))
+        stream.path = path
         self.streams.append(stream)
         return stream
 

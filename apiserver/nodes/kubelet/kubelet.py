@@ -83,6 +83,7 @@ class Kubelet:
         self._capacity = capacity or {}
         self._max_log_bytes = max_log_bytes
         self._contents: dict[str, PodContents] = {}
+        self._mirrors: set[str] = set()  # uids of mirror pods, which never run, even if they lose their annotation
 
     async def run(self) -> None:
         """Raises StatusError if the API server refuses the node, and OSError if this machine does not have `identity.host`."""
@@ -167,14 +168,15 @@ class Kubelet:
     # ------------------------------------------------------------------------------------------------ changes
 
     def _pod_changed(self, pod: Object) -> None:
-        if is_mirror(pod):
-            return
         uid = pod["metadata"]["uid"]
         worker = self.workers.get(uid)
         if worker is not None:
             self._check_resize(worker, pod)
             worker.update(pod)
             self._retry_resizes()  # it may need less now
+            return
+        if is_mirror(pod) or uid in self._mirrors:
+            self._mirrors.add(uid)
             return
         worker = PodWorker(pod, self._tools, self._pod_ended)
         if uid in self._contents:
@@ -212,6 +214,7 @@ class Kubelet:
             size.objection = find_resize_objection(pod, self._others(worker.uid), self._allocatable())
 
     def _pod_gone(self, pod: Object) -> None:
+        self._mirrors.discard(pod["metadata"]["uid"])
         worker = self.workers.get(pod["metadata"]["uid"])
         if worker is not None:
             worker.on_pod_delete()

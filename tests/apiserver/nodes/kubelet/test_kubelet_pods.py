@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.client import Object
+from apiserver.client import MIRROR, Object
 from apiserver.errors import ServerUnreachableError, StatusError, service_unavailable
 from apiserver.nodes.runtimes import RuntimeFailure
 from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
@@ -38,6 +38,21 @@ async def test_a_pod_runs_until_it_is_deleted(api, client, runtime, start_kubele
     await eventually(lambda: not api.all("pods"))
     assert runtime.calls[-1] == "stop_container web 7"
     assert not (runtime.containers or runtime.sandboxes or list((tmp_path / "node" / "pods").iterdir()))
+
+
+async def test_a_mirror_pod_does_not_run_even_if_it_loses_its_annotation(api, client, start_kubelet, eventually):
+    kubelet = await start_kubelet()
+    mirror = pod("mirror")
+    mirror["metadata"]["annotations"] = {MIRROR: "a"}
+    mirror = await client.create("pods", mirror)
+    await client.create("pods", pod("first"))
+    await eventually(lambda: "running" in state_of(api, "first"))
+    # The API server rejects this change, so the test puts it into the watch of the kubelet.
+    changed = {**mirror, "metadata": {**mirror["metadata"], "annotations": {}, "resourceVersion": str(api.version)}}
+    api.inject("/pods", {"type": "MODIFIED", "object": changed})
+    await client.create("pods", pod("second"))
+    await eventually(lambda: "running" in state_of(api, "second"))
+    assert kubelet.find_pod("default", "mirror") is None
 
 
 async def test_a_missing_image_is_reported_and_pulled_again(api, client, runtime, start_kubelet, eventually):

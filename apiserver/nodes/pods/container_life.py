@@ -13,16 +13,14 @@ from typing import Literal, NamedTuple
 from apiserver.client import Object
 from apiserver.nodes.pods.probing import PROBE_KINDS, Probing
 from apiserver.nodes.reports import (
-    RESTART_ALL,
     RESTARTING_ALL,
     RESTARTING_ALL_CODE,
     RESTARTING_ALL_TEXT,
     BackOff,
-    find_rule,
-    is_started_again,
 )
 from apiserver.nodes.runtimes import Container
 from apiserver.objects.meta import parse_time
+from apiserver.objects.placement import RESTART_ALL, find_rule, is_started_again
 
 Role = Literal["init", "sidecar", "main", "ephemeral"]
 IMAGE = "nodes.kvcluster/image"

@@ -25,13 +25,10 @@ from apiserver.nodes.reports.pod_conditions import (
 )
 from apiserver.nodes.reports.resizing import Resizing, needs_restart, reported_resources, resize_rank, total_resources
 from apiserver.nodes.reports.restarts import (
-    RESTART_ALL,
     RESTARTING_ALL,
     RESTARTING_ALL_CODE,
     RESTARTING_ALL_TEXT,
     BackOff,
-    find_rule,
-    is_started_again,
     restart_conditions,
 )
 from apiserver.nodes.reports.room import Objection, ResizeObjection, find_objection, find_resize_objection

@@ -39,7 +39,7 @@ from apiserver.nodes.pods import (
     check_user,
     find_port,
 )
-from apiserver.nodes.reports import ResizeObjection, is_started_again, keep_times
+from apiserver.nodes.reports import ResizeObjection, keep_times
 from apiserver.nodes.runtimes import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
@@ -49,6 +49,7 @@ from apiserver.nodes.simulated.pod_needs import PodNeeds
 from apiserver.nodes.simulated.pod_programs import SUCCESS, Program, find_mistakes
 from apiserver.nodes.simulated.programs import End, find_end
 from apiserver.objects.meta import is_condition_true
+from apiserver.objects.placement import is_started_again
 
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")

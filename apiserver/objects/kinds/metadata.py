@@ -203,9 +203,9 @@ def warn_of_finalizers(obj: Object, old: Object | None) -> list[str]:
 
 
 def validate_metadata_update(metadata: Object, old: Object) -> list[Cause]:
-    """Refuses changes that no update may make. The fields that only the server sets have been restored before."""
+    """Refuses changes that no update may make."""
     causes = []
-    for field in ("name", "namespace", "uid", "creationTimestamp"):
+    for field in ("name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"):
         if metadata.get(field) != old.get(field):
             causes.append(immutable(f"metadata.{field}", metadata.get(field, "")))
     if old.get("deletionTimestamp"):

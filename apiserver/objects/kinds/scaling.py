@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.objects.kinds.fields import not_negative
+from apiserver.objects.kinds.metadata import validate_metadata
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object, find_field, invalid, label_selector_of, set_field
+from apiserver.objects.meta import Object, check_dns1123_subdomain, find_field, label_selector_of, set_field
 
 _METADATA = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
 
@@ -34,8 +36,8 @@ def apply_scale(resource: Resource, obj: Object, scale: Object) -> None:
     set_field(obj, resource.scale.spec_replicas, find_field(scale, "spec.replicas", 0))
 
 
-def validate_scale(scale: Object) -> list[Cause]:
-    replicas = find_field(scale, "spec.replicas", 0)
-    if replicas < 0:
-        return [invalid("spec.replicas", replicas, "must be greater than or equal to 0")]
-    return []
+def validate_scale(resource: Resource, scale: Object) -> list[Cause]:
+    """The metadata of a Scale is not stored, but that of built-in kinds has to be valid."""
+    metadata = {**scale["metadata"], "namespace": ""}
+    causes = [] if resource.is_custom else validate_metadata(metadata, check_dns1123_subdomain, namespaced=False)
+    return causes + not_negative(find_field(scale, "spec.replicas", 0), "spec.replicas")

@@ -13,6 +13,7 @@ from apiserver.errors import Cause
 from apiserver.objects.meta import Object, deep_copy, parse_path
 
 _NOT_SPEC = ("apiVersion", "kind", "metadata", "status")
+USER_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
 def nothing_on_delete(obj: Object, now: str) -> None:
@@ -90,10 +91,27 @@ def replace_status(obj: Object, old: Object) -> None:
             obj[key] = value
 
 
+def replace_status_with(always: Object) -> Callable[[Object, Object], None]:
+    """A prepare_status_update hook for a status that has these fields even if the client leaves them out."""
+
+    def prepare(obj: Object, old: Object) -> None:
+        replace_status(obj, old)
+        obj["status"] = {**deep_copy(always), **(obj.get("status") or {})}
+
+    return prepare
+
+
 def replace_only_status(obj: Object, old: Object) -> None:
     """prepare_status_update of newer kinds: also restores what users write in metadata."""
     replace_status(obj, old)
-    restore(obj["metadata"], old["metadata"], "labels", "annotations", "finalizers", "ownerReferences")
+    restore(obj["metadata"], old["metadata"], *USER_METADATA, "deletionTimestamp")
+
+
+def replace_status_without_metadata(obj: Object, old: Object) -> None:
+    """prepare_status_update: restores all metadata except managedFields."""
+    replace_status(obj, old)
+    sent, obj["metadata"] = obj["metadata"], dict(old["metadata"])
+    restore(obj["metadata"], sent, "managedFields")
 
 
 def no_causes(obj: Object) -> list[Cause]:

@@ -3,6 +3,7 @@
 nodes             node selectors, node affinity, taints and tolerations
 resources         requests and limits of pods, QoS classes
 resizing          what pods take from their nodes while they are being resized
+restarts          whether a container that has exited is started again
 node_features     what pods need that not all versions of the kubelet have
 host_ports        ports of the node that pods use
 references        the Secrets, ConfigMaps and claims that a pod uses
@@ -49,7 +50,14 @@ from apiserver.objects.placement.quotas import (
     missing_amounts,
     usage_of,
 )
-from apiserver.objects.placement.references import MIRROR, ObjectKey, named_parts, objects_of_pod, reference_name
+from apiserver.objects.placement.references import (
+    DELETION_COST,
+    MIRROR,
+    ObjectKey,
+    named_parts,
+    objects_of_pod,
+    reference_name,
+)
 from apiserver.objects.placement.resizing import DEFERRED, INFEASIBLE, RESIZE_PENDING, allocated_spec, reserved_requests
 from apiserver.objects.placement.resource_claims import (
     CLAIM_PROTECTION,
@@ -79,6 +87,7 @@ from apiserver.objects.placement.resources import (
     qos_class,
     sum_amounts,
 )
+from apiserver.objects.placement.restarts import RESTART_ALL, can_restart_all, find_rule, is_started_again
 from apiserver.objects.placement.services import HEADLESS, is_endpoint_ready, is_headless
 from apiserver.objects.placement.volumes import (
     BIND_COMPLETED,

@@ -8,6 +8,8 @@ from typing import Any
 from apiserver.objects.meta import Object
 from apiserver.objects.placement.volumes import claim_of
 
+DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
+"""Annotation with a 32-bit integer. A ReplicaSet deletes pods with a lower cost first."""
 MIRROR = "kubernetes.io/config.mirror"
 """Annotation of pods that a kubelet runs from files. The API server only shows them."""
 

@@ -33,11 +33,7 @@ from apiserver.server.admission import WriteOptions
 from apiserver.server.storage import parse_revision
 
 _SET_BY_CREATE = ("selfLink", "resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "generation")
-_KEPT_BY_UPDATE = (
-    "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation",
-)  # fmt: skip
-_ONLY_BY_SERVER = ("uid", "deletionTimestamp", "deletionGracePeriodSeconds")
-"""Refused if a client changes them. The others of _KEPT_BY_UPDATE are restored in silence."""
+_KEPT_BY_UPDATE = ("uid", "creationTimestamp", "generation", "name", "namespace", "resourceVersion")
 _NOTHING: FieldNode = {}
 _STATUS: FieldNode = {"f:status": {}}
 
@@ -138,7 +134,7 @@ def check_identity(resource: Resource, obj: Object, old: Object, *, is_replaced:
     """Compares the uid and the resourceVersion that a client sent with those of the stored object. is_replaced: see Write.
 
     A resourceVersion of 0 is none. Raises Conflict where they differ, Invalid for a missing resourceVersion where one is needed
-    and for metadata that only the server sets, BadRequest for a resourceVersion that is no number.
+    and for a patch of the uid, BadRequest for a resourceVersion that is no number.
     """
     metadata, known = obj["metadata"], old["metadata"]
     uid = metadata.get("uid")
@@ -156,17 +152,19 @@ def check_identity(resource: Resource, obj: Object, old: Object, *, is_replaced:
             raise invalid(resource.group, resource.plural, known["name"], [cause])
         if version and version != int(known["resourceVersion"]):
             raise conflict(resource.group, resource.plural, known["name"])
-    changed = [name for name in _ONLY_BY_SERVER if metadata.get(name) and metadata[name] != known.get(name)]
-    if changed:
-        causes = [immutable(f"metadata.{name}", metadata[name]) for name in changed]
-        raise invalid(resource.group, resource.kind, known["name"], causes)
+    if uid and uid != known.get("uid"):
+        raise invalid(resource.group, resource.kind, known["name"], [immutable("metadata.uid", uid)])
 
 
 def restore(obj: Object, old: Object) -> None:
-    """Restores the metadata that clients may not change."""
+    """Restores the metadata that clients may not change. Validation rejects a new deletionTimestamp or grace period."""
     metadata, known = obj["metadata"], old["metadata"]
     metadata.pop("selfLink", None)
-    restore_fields(metadata, known, *_KEPT_BY_UPDATE, "name", "namespace", "resourceVersion")
+    restore_fields(metadata, known, *_KEPT_BY_UPDATE)
+    if "deletionTimestamp" in known:
+        metadata["deletionTimestamp"] = known["deletionTimestamp"]
+    if "deletionGracePeriodSeconds" in known:
+        metadata.setdefault("deletionGracePeriodSeconds", known["deletionGracePeriodSeconds"])
 
 
 # Owners of fields -----------------------------------------------------------------------------------------------------

@@ -68,7 +68,9 @@ async def put_scale(registry: Registry, request: Request, target: Target) -> Res
     sent = await read_object_of(request, _SCHEMA, "autoscaling", options.field_validation)
     sent.setdefault("metadata", {})
     check_names(target.resource, sent["metadata"], target.namespace, target.name)
-    scale = await _write_scale(registry, target, lambda live, writer: (deep_copy(sent), None), options.write)
+    scale = await _write_scale(
+        registry, target, lambda live, writer: (deep_copy(sent), None), options.write, is_replaced=True
+    )
     return object_response(request, scale)
 
 
@@ -99,8 +101,10 @@ async def patch_scale(registry: Registry, request: Request, target: Target) -> R
     return object_response(request, scale)
 
 
-async def _write_scale(registry: Registry, target: Target, edit: Edit, options: WriteOptions) -> Object:
-    """Returns the new Scale. Raises Conflict, Invalid and what `edit` raises."""
+async def _write_scale(
+    registry: Registry, target: Target, edit: Edit, options: WriteOptions, *, is_replaced: bool = False
+) -> Object:
+    """Returns the new Scale. is_replaced: see Write. Raises Conflict, Invalid and what `edit` raises."""
     resource = target.resource
     assert resource.scale is not None
     path = tuple(f"f:{step}" for step in parse_path(resource.scale.spec_replicas))
@@ -115,7 +119,7 @@ async def _write_scale(registry: Registry, target: Target, edit: Edit, options: 
         scale, written = edit(deep_copy(tracked), writer)
         metadata = scale.setdefault("metadata", {})
         metadata.pop("managedFields", None)
-        causes = validate_scale(scale)
+        causes = validate_scale(resource, scale)
         if causes:
             raise invalid("autoscaling", "Scale", target.name, causes)
         if written is None:
@@ -131,7 +135,8 @@ async def _write_scale(registry: Registry, target: Target, edit: Edit, options: 
             obj["metadata"].pop("managedFields", None)
 
     options = options._replace(tracks_fields=False)
-    stored = await registry.update(Write(resource, target.namespace, target.name, edited(change), "scale", options))
+    write = Write(resource, target.namespace, target.name, edited(change), "scale", options, is_replaced=is_replaced)
+    stored = await registry.update(write)
     return scale_of(resource, stored.obj)
 
 

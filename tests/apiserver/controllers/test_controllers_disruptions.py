@@ -163,10 +163,13 @@ async def test_a_deleted_volume_is_kept_while_it_is_bound(world):
     assert not await world.names("persistentvolumes", None)
 
 
-async def test_conditions_without_a_type_are_kept(world):
+async def test_conditions_of_other_controllers_are_kept(world):
     await add_budget(world, minAvailable=1)
-    await world.client.patch_status(BUDGETS, "budget", {"status": {"conditions": [{}]}}, "default", patch_type="merge")
+    other = {"type": "Audited", "status": "True", "reason": "Test", "lastTransitionTime": "2026-01-01T00:00:00Z"}
+    await world.client.patch_status(
+        BUDGETS, "budget", {"status": {"conditions": [other]}}, "default", patch_type="merge"
+    )
     await world.run("disruption-controller")
     await world.settle()
     conditions = (await world.one(BUDGETS, "budget"))["status"]["conditions"]
-    assert [c.get("type") for c in conditions] == [None, "DisruptionAllowed"]
+    assert [c.get("type") for c in conditions] == ["Audited", "DisruptionAllowed"]

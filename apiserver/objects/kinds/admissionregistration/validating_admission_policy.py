@@ -14,9 +14,9 @@ from apiserver.objects.kinds.admissionregistration.matching import (
     validate_constraints,
 )
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import choice, label_name, unique
+from apiserver.objects.kinds.fields import choice, conditions, label_name, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, slashed, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, part, slashed, table_of
 from apiserver.objects.meta import Object, invalid, missing
 
 _REASONS = ("Unauthorized", "Forbidden", "Invalid", "RequestEntityTooLarge")
@@ -85,8 +85,8 @@ def validate_policy_spec(spec: Object) -> list[Cause]:
         causes += unique(name, f"{where}.name", names)
         if is_blank(variable.get("expression")):
             causes.append(missing(f"{where}.expression", "expression is not specified"))
-    conditions = spec.get("matchConditions") or []
-    return causes + validate_conditions(conditions, "spec.matchConditions", has_params=kind is not None)
+    matches = spec.get("matchConditions") or []
+    return causes + validate_conditions(matches, "spec.matchConditions", has_params=kind is not None)
 
 
 def policy_table(title: str, field: str, text: str) -> Table:
@@ -113,4 +113,5 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
+    validate_status=lambda policy, old: conditions(part(policy, "status").get("conditions"), "status.conditions"),
 )  # fmt: skip

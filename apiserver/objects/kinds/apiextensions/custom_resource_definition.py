@@ -25,9 +25,9 @@ from apiserver.objects.kinds.apiextensions.definition_status import (
     set_condition,
 )
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import validate_metadata, validate_metadata_update
+from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
 from apiserver.objects.kinds.schemas import find_type
-from apiserver.objects.kinds.strategy import replace_only_status
+from apiserver.objects.kinds.strategy import replace_status
 from apiserver.objects.kinds.tables import CREATED_AT, NAME, column, table_of
 from apiserver.objects.meta import (
     Object,
@@ -112,6 +112,12 @@ def _prepare_update(definition: Object, old: Object) -> None:
     definition["status"] = status
 
 
+def _prepare_status_update(definition: Object, old: Object) -> None:
+    replace_status(definition, old)
+    status = definition.get("status") or {}
+    definition["status"] = {**status, "storedVersions": status.get("storedVersions") or _storage_versions(definition)}
+
+
 def _prepare_delete(definition: Object, now: str) -> None:
     finalizers = definition["metadata"].setdefault("finalizers", [])
     if FINALIZER not in finalizers:
@@ -151,6 +157,7 @@ def _validate_change(definition: Object, old: Object) -> Causes:
         validate_spec_update,
     )
 
+    yield from validate_metadata(definition["metadata"], check_path_segment, namespaced=False)
     yield from validate_metadata_update(definition["metadata"], old["metadata"])
     spec, before = definition.get("spec") or {}, old.get("spec") or {}
     if spec != before:
@@ -163,7 +170,8 @@ def _validate_change(definition: Object, old: Object) -> Causes:
         yield from _validate_approval(definition)
     status = definition.get("status") or {}
     yield from validate_names(status.get("acceptedNames") or {}, "status.acceptedNames")
-    yield from _validate_stored_versions(spec, status)
+    if spec != before or status == old.get("status"):  # a write to /status may store any versions
+        yield from _validate_stored_versions(spec, status)
 
 
 def _validate_stored_versions(spec: Object, status: Object) -> Causes:
@@ -248,7 +256,7 @@ _declared = declare(
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
-    prepare_status_update=replace_only_status,
+    prepare_status_update=_prepare_status_update,
     prepare_delete=_prepare_delete,
     validate_change=_validate_change,
     warn=_warn,

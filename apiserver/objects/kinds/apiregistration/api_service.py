@@ -9,9 +9,9 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, service_port
 from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.kinds.strategy import replace_only_status
+from apiserver.objects.kinds.strategy import USER_METADATA, replace_status, restore
 from apiserver.objects.kinds.tables import AGE, NAME, column, slashed, table_of
-from apiserver.objects.meta import Object, check_dns1035_label, find_condition, invalid, missing
+from apiserver.objects.meta import Object, check_dns1035_label, find_condition, invalid, missing, not_supported
 
 
 def _default(service: Object) -> None:
@@ -27,6 +27,11 @@ def _prepare_create(service: Object) -> None:
         message = "Local APIServices are always available"
         condition = {"type": "Available", "status": "True", "reason": "Local", "message": message}
         service["status"]["conditions"] = [condition]
+
+
+def _prepare_status_update(service: Object, old: Object) -> None:
+    replace_status(service, old)
+    restore(service["metadata"], old["metadata"], *USER_METADATA)
 
 
 def _stamp(service: Object, old: Object | None, now: str) -> None:
@@ -65,6 +70,13 @@ def _validate(api_service: Object) -> Causes:
         yield invalid("spec.insecureSkipTLSVerify", True, "may not be true if caBundle is present")
 
 
+def _validate_status(service: Object, old: Object) -> Causes:
+    for index, condition in enumerate((service.get("status") or {}).get("conditions") or ()):
+        state, states = condition.get("status", ""), ("True", "False", "Unknown")
+        if state not in states:
+            yield not_supported(f"status.conditions[{index}].status", state, states)
+
+
 _SERVICE = "The reference to the service that hosts this API endpoint."
 
 
@@ -88,7 +100,8 @@ RESOURCE = declare(
     unconditional_update=False,
     defaults=_default,
     prepare_create=_prepare_create,
-    prepare_status_update=replace_only_status,
+    prepare_status_update=_prepare_status_update,
     stamp=_stamp,
     validate=_validate,
+    validate_status=_validate_status,
 )

@@ -16,13 +16,14 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_lasting_template
 from apiserver.objects.kinds.selectors import parse_selector
-from apiserver.objects.kinds.strategy import keep_status, set_missing
+from apiserver.objects.kinds.strategy import keep_status, replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, labels_text, table_of, workload_columns
 from apiserver.objects.kinds.workloads import ON_DELETE, ROLLING_UPDATE, labels_match, status_counts, warn_of_template
 from apiserver.objects.meta import EVERYTHING, NOTHING, Object, invalid, missing, not_supported
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 """Annotation that counts the changes of the template. It replaces a field of old API versions."""
+_EMPTY_STATUS = {"currentNumberScheduled": 0, "numberMisscheduled": 0, "desiredNumberScheduled": 0, "numberReady": 0}
 
 
 def _default(daemon_set: Object) -> None:
@@ -40,12 +41,7 @@ def _default(daemon_set: Object) -> None:
 
 
 def _prepare_create(daemon_set: Object) -> None:
-    daemon_set["status"] = {
-        "currentNumberScheduled": 0,
-        "numberMisscheduled": 0,
-        "desiredNumberScheduled": 0,
-        "numberReady": 0,
-    }
+    daemon_set["status"] = dict(_EMPTY_STATUS)
     daemon_set["metadata"].setdefault("annotations", {})[TEMPLATE_GENERATION] = "1"
 
 
@@ -111,6 +107,7 @@ RESOURCE = declare(
     prepare_update=_prepare_update,
     validate=_validate,
     validate_update=never_change("spec.selector"),
+    prepare_status_update=replace_status_with(_EMPTY_STATUS),
     validate_status=status_counts(
         "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",
         "updatedNumberScheduled", "numberAvailable", "numberUnavailable", "collisionCount",

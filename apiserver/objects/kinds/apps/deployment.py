@@ -113,7 +113,7 @@ RESOURCE = declare(
     validate_update=never_change("spec.selector"),
     validate_status=status_counts(
         "observedGeneration", "replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas",
-        "collisionCount",
+        "terminatingReplicas", "collisionCount",
     ),
     warn=warn_of_template(names_pods=True),
 )  # fmt: skip

@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import never_change, none_negative
 from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
-from apiserver.objects.kinds.strategy import first_status
+from apiserver.objects.kinds.strategy import first_status, replace_status_with
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, workload_columns
 from apiserver.objects.kinds.workloads import selected_template, status_counts, warn_of_template
 from apiserver.objects.meta import Object
@@ -30,9 +30,16 @@ def _validate(replica_set: Object) -> list[Cause]:
     )
 
 
-prepare_create = first_status({"replicas": 0})
+_EMPTY_STATUS = {"replicas": 0}
+prepare_create = first_status(_EMPTY_STATUS)
+prepare_status_update = replace_status_with(_EMPTY_STATUS)
 validate_status = status_counts(
-    "replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration"
+    "replicas",
+    "fullyLabeledReplicas",
+    "readyReplicas",
+    "availableReplicas",
+    "terminatingReplicas",
+    "observedGeneration",
 )
 
 COLUMNS = (
@@ -52,6 +59,7 @@ RESOURCE = declare(
     prepare_create=prepare_create,
     validate=_validate,
     validate_update=never_change("spec.selector"),
+    prepare_status_update=prepare_status_update,
     validate_status=validate_status,
     warn=warn_of_template(names_pods=True),
 )

@@ -20,7 +20,7 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, is_spec_new
 from apiserver.objects.kinds.resource import ScalePaths
-from apiserver.objects.kinds.strategy import first_status, set_missing
+from apiserver.objects.kinds.strategy import first_status, replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, part, table_of
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
@@ -30,6 +30,8 @@ from apiserver.objects.kinds.workloads import (
     warn_of_template,
 )
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
+
+_EMPTY_STATUS = {"replicas": 0, "availableReplicas": 0}
 
 
 def _default(stateful_set: Object) -> None:
@@ -148,7 +150,8 @@ RESOURCE = declare(
     tracks_generation=True,
     scale=ScalePaths(),
     defaults=_default,
-    prepare_create=first_status({"replicas": 0, "availableReplicas": 0}),
+    prepare_create=first_status(_EMPTY_STATUS),
+    prepare_status_update=replace_status_with(_EMPTY_STATUS),
     validate=_validate,
     validate_update=_validate_update,
     validate_status=status_counts(

@@ -39,14 +39,15 @@ def _prepare_update(request: Object, old: Object) -> None:
 
 
 def _prepare_status_update(request: Object, old: Object) -> None:
-    """A write to /status, which signers use, cannot change the conditions Approved and Denied."""
+    """A write to /status, which signers use, cannot change the conditions Approved and Denied.
+
+    Validation rejects a write that adds or removes one.
+    """
     replace_status(request, old)
     status = request.setdefault("status", {})
-    conditions = [each for each in _conditions(old) if each.get("type") in (_APPROVED, _DENIED)]
-    conditions += [each for each in _conditions(request) if each.get("type") not in (_APPROVED, _DENIED)]
-    status.pop("conditions", None)
-    if conditions:
-        status["conditions"] = conditions
+    decisions = {each["type"]: each for each in _conditions(old) if each.get("type") in (_APPROVED, _DENIED)}
+    if status.get("conditions"):
+        status["conditions"] = [decisions.get(each.get("type"), each) for each in status["conditions"]]
 
 
 def _prepare_approval(request: Object, old: Object) -> None:
@@ -98,6 +99,34 @@ def _validate_conditions(conditions: list[Object]) -> Causes:
         yield invalid(f"status.conditions[{index}].type", kinds[index], why)
 
 
+def _validate_status(request: Object, old: Object) -> Causes:
+    yield from _validate_conditions(_conditions(request))
+    added = {each.get("type") for each in _conditions(request)} - {each.get("type") for each in _conditions(old)}
+    for kind in (_APPROVED, _DENIED):
+        if kind in added:
+            yield forbidden("status.conditions", f'updates may not add a condition of type "{kind}"')
+    certificate = part(request, "status").get("certificate")
+    if certificate and certificate != part(old, "status").get("certificate"):
+        problem = _certificate_problem(b64decode(certificate).decode(errors="replace"))
+        if problem:
+            yield invalid("status.certificate", "<certificate data>", problem)
+
+
+def _certificate_problem(text: str) -> str:
+    """What is wrong with a chain of certificates in PEM; "" if it is valid."""
+    from apiserver.objects.kinds.certificates.x509 import find_certificate, pem_blocks  # slow to import
+
+    blocks = pem_blocks(text)
+    for block in blocks:
+        if block.kind != "CERTIFICATE":
+            return f'only CERTIFICATE PEM blocks are allowed, found "{block.kind}"'
+        if block.has_headers:
+            return "no PEM block headers are permitted"
+        if find_certificate(block.content) is None:
+            return "x509: malformed certificate"
+    return "" if blocks else "must contain at least one CERTIFICATE PEM block"
+
+
 def _validate_update(request: Object, old: Object) -> Causes:
     """Decisions cannot be revoked, and an issued certificate cannot change."""
     now, certificate = [each.get("type") for each in _conditions(request)], part(old, "status").get("certificate")
@@ -140,5 +169,5 @@ RESOURCE = declare(
     parts={"approval": Part(_prepare_approval, update_validator(_validate_update), {"f:status": {"f:conditions": {}}})},
     validate=_validate,
     validate_update=_validate_update,
-    validate_status=lambda request, old: _validate_conditions(_conditions(request)),
+    validate_status=_validate_status,
 )

@@ -10,9 +10,9 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import update_validator, validate_finalizer
 from apiserver.objects.kinds.resource import Part, read_text
-from apiserver.objects.kinds.strategy import keep_status, restore
+from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, check_dns1123_label
+from apiserver.objects.meta import Object, check_dns1123_label, invalid
 
 _NAME_LABEL = "kubernetes.io/metadata.name"
 _FINALIZER = "kubernetes"
@@ -23,6 +23,7 @@ def _default(namespace: Object) -> None:
     name = namespace["metadata"].get("name")
     if name:
         namespace["metadata"].setdefault("labels", {})[_NAME_LABEL] = name
+    set_missing(namespace.setdefault("status", {}), "phase", "Active")
 
 
 def _prepare_create(namespace: Object) -> None:
@@ -47,6 +48,15 @@ def _validate(namespace: Object) -> list[Cause]:
     return [cause for name in finalizers for cause in validate_finalizer(name, "spec.finalizers")]
 
 
+def _validate_status(namespace: Object, old: Object) -> list[Cause]:
+    phase = namespace["status"]["phase"]
+    wanted, state = (
+        ("Terminating", "not empty") if "deletionTimestamp" in namespace["metadata"] else ("Active", "empty")
+    )
+    why = f"may only be '{wanted}' if `deletionTimestamp` is {state}"
+    return [] if phase == wanted else [invalid("status.Phase", phase, why)]
+
+
 RESOURCE = declare(
     "v1 namespaces",
     table=table_of(NAME, column("Status", "status.phase", text="The status of the namespace"), AGE),
@@ -59,4 +69,5 @@ RESOURCE = declare(
     prepare_delete=_prepare_delete,
     parts={"finalize": Part(keep_status, update_validator())},
     validate=_validate,
+    validate_status=_validate_status,
 )

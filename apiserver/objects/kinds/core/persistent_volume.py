@@ -44,6 +44,8 @@ def _stamp(volume: Object, old: Object | None, now: str) -> None:
     is_changed = old is None or status.get("phase") != before.get("phase")
     if is_changed and status.get(field) in (None, before.get(field)):
         status[field] = now
+    elif field in before and status.get(field) is None:
+        status[field] = before[field]
 
 
 def _validate(volume: Object) -> Causes:

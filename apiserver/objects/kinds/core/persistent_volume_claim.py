@@ -11,7 +11,15 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.amounts import round_amounts, warn_of_fractions
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import choice, dns_subdomain, optional, positive_quantity, unchanged
+from apiserver.objects.kinds.fields import (
+    choice,
+    dns_subdomain,
+    label_name,
+    optional,
+    positive_quantity,
+    quantity,
+    unchanged,
+)
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, part, table_of, wide
@@ -159,6 +167,27 @@ def _validate_update(claim: Object, old: Object) -> Causes:
     yield from unchanged(spec.get("volumeMode"), "volumeMode", before.get("volumeMode"))
 
 
+_RESIZE_STATES = (
+    "ControllerResizeInProgress", "ControllerResizeInfeasible", "NodeResizeInProgress", "NodeResizeInfeasible",
+    "NodeResizePending",
+)  # fmt: skip
+
+
+def _validate_status(claim: Object, old: Object) -> Causes:
+    status = part(claim, "status")
+    for field in ("capacity", "allocatedResources"):
+        for name, amount in part(status, field).items():
+            yield from quantity(amount, f"status.{field}[{name}]")
+    for field in ("allocatedResources", "allocatedResourceStatuses"):
+        for name in part(status, field):
+            yield from label_name(name, f"status.{field}")
+            if name != "storage" and ("/" not in name or "kubernetes.io/" in name):
+                yield not_supported(f"status.{field}", name, ("storage",))
+    for name, state in part(status, "allocatedResourceStatuses").items():
+        if state not in _RESIZE_STATES:
+            yield not_supported("status.allocatedResourceStatuses", name, _RESIZE_STATES)
+
+
 # Warnings -------------------------------------------------------------------------------------------------------------
 
 _OLD_CLASS = "volume.beta.kubernetes.io/storage-class"
@@ -227,5 +256,6 @@ RESOURCE = declare(
     prepare_update=_prepare_update,
     validate=lambda claim: validate_claim_spec(claim.get("spec") or {}, "spec"),
     validate_update=_validate_update,
+    validate_status=_validate_status,
     warn=lambda claim, old: warn_of_old_class(claim) + warn_of_claim_spec(claim.get("spec") or {}, "spec"),
 )

@@ -16,6 +16,7 @@ from apiserver.objects.kinds.core.pod_status import complete_status, validate_st
 from apiserver.objects.kinds.core.pod_subresources import PARTS
 from apiserver.objects.kinds.core.pod_update import validate_update
 from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import trimmed_image
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
 from apiserver.objects.kinds.pod_template.security import set_profiles
@@ -28,8 +29,8 @@ from apiserver.objects.kinds.pod_template.template import (
 )
 from apiserver.objects.kinds.resource import read_text
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
-from apiserver.objects.meta import Object, forbidden, invalid, missing
-from apiserver.objects.placement import MIRROR, default_requests, pod_affinity_terms, qos_class
+from apiserver.objects.meta import Object, forbidden, missing
+from apiserver.objects.placement import default_requests, pod_affinity_terms, qos_class
 
 
 def _default(pod: Object) -> None:
@@ -90,12 +91,10 @@ def _prepare_update(pod: Object, old: Object) -> None:
 
 
 def _prepare_status_update(pod: Object, old: Object) -> None:
-    """A write to /status can also change labels and annotations, but not owner references or the QoS class."""
+    """A write to /status can also change labels and annotations, but not owner references."""
     replace_status(pod, old)
-    pod["status"] = complete_status(pod.get("status") or {})
-    if "qosClass" in (old.get("status") or {}):
-        pod["status"]["qosClass"] = old["status"]["qosClass"]
-    restore(pod["metadata"], old["metadata"], "ownerReferences")
+    pod["status"] = complete_status(pod.get("status") or {}, old.get("status") or {})
+    restore(pod["metadata"], old["metadata"], "ownerReferences", "deletionTimestamp")
 
 
 def _grace_s(pod: Object, requested_s: int | None) -> int:
@@ -119,9 +118,8 @@ def _validate(pod: Object) -> list[Cause]:
             if image and (image[0].isspace() or image[-1].isspace()):
                 causes += trimmed_image(container, f"spec.{field}[{index}]")
     annotations = pod["metadata"].get("annotations")
-    if annotations and MIRROR in annotations and not spec.get("nodeName"):
-        why = "must set spec.nodeName if mirror pod annotation is set"
-        causes.append(invalid(f"metadata.annotations[{MIRROR}]", annotations[MIRROR], why))
+    if annotations:
+        causes += validate_pod_annotations(annotations, spec, "metadata.annotations")
     if not spec.get("serviceAccountName"):
         causes += _tokens_without_account(spec)
     if spec.get("schedulingGates") and spec.get("nodeName"):

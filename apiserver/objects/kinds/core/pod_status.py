@@ -1,14 +1,32 @@
-"""Validates what the status of a pod says about its ResourceClaims. The rest of the status is not checked.
+"""Completes and validates the status of a pod.
 
-Source: Kubernetes pkg/apis/core/validation (ValidatePodStatusUpdate).
+Source: Kubernetes pkg/apis/core/validation (ValidatePodStatusUpdate), pkg/apis/core/v1/conversion.go, pkg/registry/core/pod.
 """
 
 from __future__ import annotations
 
-from apiserver.errors import Cause
-from apiserver.objects.kinds.fields import dns_label, dns_subdomain, each, needs, unique
-from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, invalid, missing
+from apiserver.errors import Cause, Causes
+from apiserver.objects.kinds.fields import (
+    ID_RANGE,
+    MAX_INT32,
+    dns_label,
+    dns_subdomain,
+    each,
+    ip,
+    label_name,
+    needs,
+    unique,
+)
+from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, forbidden, immutable, invalid, missing
+from apiserver.objects.placement import can_restart_all, is_started_again
 
+_NEGATIVE = "must be a non-negative integer"
+_KNOWN_CONDITIONS = frozenset(("PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"))
+_CONTAINERS = {
+    "containerStatuses": "containers",
+    "initContainerStatuses": "initContainers",
+    "ephemeralContainerStatuses": "ephemeralContainers",
+}
 _NO_CLAIM = "must match the name of an entry in `spec.resourceClaims`"
 _NO_CONTAINER = "must match the name of an entry in spec.initContainers.name or spec.containers.name"
 _NO_RESOURCE = (
@@ -26,22 +44,118 @@ _LISTS: dict[str, Object] = {
 """Fields that each entry of these lists has in Kubernetes, even if nobody has set them: they are structs in its Go types."""
 
 
-def complete_status(status: Object) -> Object:
-    """Returns a status with these fields. `status` itself stays as it is, because the stored pod or a client may share it."""
+def complete_status(status: Object, old: Object) -> Object:
+    """Returns a status with these fields, and with those of the old status that a write cannot clear.
+
+    `status` itself stays as it is, because the stored pod or a client may share it.
+    """
     status = dict(status)
     for field, always in _LISTS.items():
-        entries = status.get(field)
-        if entries and any(name not in entry for entry in entries for name in always):
-            status[field] = [{**always, **entry} for entry in entries]
+        if status.get(field):
+            entries, status[field] = status[field], []
+            for entry in entries:  # no comprehension, which costs a call on this hot path
+                status[field].append(entry if entry.keys() >= always.keys() else {**always, **entry})
+    for field in ("qosClass", "observedGeneration"):
+        if field in old and not status.get(field):
+            status[field] = old[field]
+    _keep_generations(status.get("conditions") or [], old.get("conditions") or [])
+    _align_addresses(status)
     return status
 
 
+def _keep_generations(conditions: list[Object], old: list[Object]) -> None:
+    """Replaces each condition that has lost its observedGeneration with a copy that has the old one."""
+    known = {}
+    for before in old:
+        known[before.get("type")] = before.get("observedGeneration")
+    for index, condition in enumerate(conditions):
+        if not condition.get("observedGeneration") and known.get(condition.get("type")):
+            conditions[index] = {**condition, "observedGeneration": known[condition.get("type")]}
+
+
+def _align_addresses(status: Object) -> None:
+    """Makes podIP the first of podIPs. If they differ, podIP wins."""
+    address, addresses = status.get("podIP"), status.get("podIPs")
+    first = addresses[0].get("ip") if addresses else None
+    if address and address != first:
+        status["podIPs"] = [{"ip": address}]
+    elif first:
+        status["podIP"] = first
+
+
 def validate_status(pod: Object, old: Object) -> list[Cause]:
-    status, causes = pod.get("status") or {}, []
+    status, before = pod.get("status") or {}, old.get("status") or {}
+    causes = [*_conditions(status.get("conditions") or [])]
+    nominated = status.get("nominatedNodeName")
+    if nominated and nominated != before.get("nominatedNodeName"):
+        causes += dns_subdomain(nominated, "status.nominatedNodeName")
+        if pod["spec"].get("nodeName"):
+            why = "may not be set on pods that are already bound to a node"
+            causes.append(forbidden("status.nominatedNodeName", why))
+    if status.get("observedGeneration", 0) < 0:
+        causes.append(invalid("status.observedGeneration", status["observedGeneration"], _NEGATIVE))
+    if status.get("qosClass") != before.get("qosClass"):
+        causes.append(immutable("status.qosClass", status.get("qosClass", "")))
+    for field in _CONTAINERS:
+        if status.get(field):
+            causes += _restarts(status[field], before.get(field) or [], pod["spec"], field)
+            causes += _users(status[field], f"status.{field}")
+    hosts = status.get("hostIPs")
+    if hosts and hosts[0].get("ip") != status.get("hostIP"):
+        causes.append(invalid("status.hostIPs[0].ip", hosts[0].get("ip", ""), "must be equal to `hostIP`"))
+    for field in ("podIPs", "hostIPs"):
+        if status.get(field) and status[field] != before.get(field):
+            causes += _addresses([entry.get("ip", "") for entry in status[field]], f"status.{field}")
     if status.get("resourceClaimStatuses"):
         causes += _claims(status["resourceClaimStatuses"], pod["spec"], "status.resourceClaimStatuses")
     if status.get("extendedResourceClaimStatus") is not None:
         causes += _extended(status["extendedResourceClaimStatus"], pod["spec"], "status.extendedResourceClaimStatus")
+    return causes
+
+
+def _conditions(conditions: list[Object]) -> Causes:
+    for index, condition in enumerate(conditions):
+        if condition.get("observedGeneration", 0) < 0:
+            yield invalid(f"status.conditions[{index}].observedGeneration", condition["observedGeneration"], _NEGATIVE)
+        if condition.get("type") not in _KNOWN_CONDITIONS:
+            yield from label_name(condition.get("type", ""), f"status.conditions[{index}].Type")
+
+
+def _restarts(statuses: list[Object], old: list[Object], spec: Object, field: str) -> Causes:
+    """A terminated container stays terminated, unless the spec lets it restart."""
+    for index, before in enumerate(old):
+        terminated, name = (before.get("state") or {}).get("terminated"), before.get("name")
+        if terminated is None:
+            continue
+        has_left = any(each.get("name") == name and "terminated" not in each["state"] for each in statuses)
+        if has_left and not _may_restart(spec, _CONTAINERS[field], name, terminated.get("exitCode", 0)):
+            yield forbidden(f"status.{field}[{index}].state", "may not be transitioned to non-terminated state")
+
+
+def _may_restart(spec: Object, field: str, name: str | None, exit_code: int) -> bool:
+    if field == "ephemeralContainers":
+        return False
+    container: Object = next((each for each in spec.get(field) or () if each["name"] == name), {})
+    return can_restart_all(spec) or is_started_again(container, exit_code, spec.get("restartPolicy", "Always"))
+
+
+def _users(statuses: list[Object], path: str) -> Causes:
+    for index, status in enumerate(statuses):
+        user = (status.get("user") or {}).get("linux")
+        if user:
+            groups = enumerate(user.get("supplementalGroups") or ())
+            ids = {"uid": user.get("uid", 0), "gid": user.get("gid", 0)}
+            ids |= {f"supplementalGroups[{place}]": group for place, group in groups}
+            for field, value in ids.items():
+                if not 0 <= value <= MAX_INT32:
+                    yield invalid(f"{path}[{index}].user.linux.{field}", value, ID_RANGE)
+
+
+def _addresses(addresses: list[str], path: str) -> list[Cause]:
+    causes = each(addresses, path, ip)
+    if not causes and len({":" in address for address in addresses}) < len(addresses):
+        why = "may specify no more than one IP for each IP family"
+        causes.append(invalid(path, [{"IP": address} for address in addresses], why))
     return causes
 
 

@@ -17,7 +17,15 @@ from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, parse_quantity
 from apiserver.objects.placement import MIRROR, POD_RESOURCES, qos_class
 
-_OF_THE_REQUEST = ("name", "namespace", "uid", "resourceVersion", "managedFields")
+_OF_THE_REQUEST = (
+    "name",
+    "namespace",
+    "uid",
+    "resourceVersion",
+    "managedFields",
+    "generateName",
+    "deletionGracePeriodSeconds",
+)
 
 
 def _only(take: Callable[[Object, Object], None]) -> Callable[[Object, Object], None]:
@@ -41,6 +49,8 @@ def _take_ephemeral_containers(spec: Object, new: Object) -> None:
 
 
 def _validate_ephemeral_containers(pod: Object, old: Object) -> list[Cause]:
+    if MIRROR in (old["metadata"].get("annotations") or {}):
+        return [forbidden("[]", "static pods do not support ephemeral containers")]
     causes = validate_metadata_update(pod["metadata"], old["metadata"])
     path = "spec.ephemeralContainers"
     new = {container.get("name"): container for container in pod["spec"].get("ephemeralContainers") or ()}

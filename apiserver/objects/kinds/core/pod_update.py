@@ -1,6 +1,7 @@
 """Validates updates of pods.
 
-They can change images, set or shorten activeDeadlineSeconds, add tolerations and remove scheduling gates.
+They can change images, set or shorten activeDeadlineSeconds, add tolerations and remove scheduling gates. Neither they nor writes
+to /status can change the mirror pod annotation or the AppArmor annotations.
 pod_subresources.py has the subresources that change other parts.
 
 Source: Kubernetes pkg/apis/core/validation (ValidatePodUpdate).
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.fields import MAX_INT32
+from apiserver.objects.kinds.pod_template.annotations import validate_annotation_changes, validate_pod_annotations
 from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, missing, shown
 
@@ -23,9 +25,14 @@ _LISTS = ("containers", "initContainers")
 
 def validate_update(pod: Object, old: Object) -> list[Cause]:
     spec, before = pod.get("spec") or {}, old.get("spec") or {}
-    if spec == before:
-        return []
+    annotations, known = pod["metadata"].get("annotations") or {}, old["metadata"].get("annotations") or {}
     causes: list[Cause] = []
+    if annotations != known:
+        causes += validate_annotation_changes(annotations, known, "metadata.annotations")
+        if spec == before:  # otherwise the whole pod is validated
+            causes += validate_pod_annotations(annotations, spec, "metadata.annotations")
+    if spec == before:
+        return causes
     for field in _LISTS:
         containers = spec.get(field) or []
         if len(containers) != len(before.get(field) or []):

@@ -55,6 +55,7 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=replica_set.prepare_create,
     validate=_validate,
+    prepare_status_update=replica_set.prepare_status_update,
     validate_status=replica_set.validate_status,
     warn=warn_of_template(names_pods=True),
 )

@@ -30,7 +30,7 @@ from apiserver.objects.kinds.load_balancers import (
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.resource import read_text
-from apiserver.objects.kinds.strategy import set_missing
+from apiserver.objects.kinds.strategy import replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, labels_text, part, table_of, wide
 from apiserver.objects.meta import (
     Object,
@@ -246,6 +246,8 @@ def _validate_status(service: Object, old: Object) -> Causes:
     for index, entry in enumerate(entries):
         yield from validate_load_balancer_entry(entry, f"{path}[{index}]")
         yield from choice(entry.get("ipMode"), f"{path}[{index}].ipMode", ("Proxy", "VIP"), nullable=True)
+        if "ipMode" in entry and not entry.get("ip"):
+            yield forbidden(f"{path}[{index}].ipMode", "may not be specified when `ip` is not set")
 
 
 def _warn(service: Object, old: Object | None) -> list[str]:
@@ -303,6 +305,7 @@ RESOURCE = declare(
     check_name=check_dns1123_label,
     defaults=_default,
     prepare_create=_prepare_create,
+    prepare_status_update=replace_status_with({"loadBalancer": {}}),
     prepare_update=prepare_update,
     validate=_validate,
     validate_update=validate_update,

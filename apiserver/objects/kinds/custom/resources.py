@@ -244,7 +244,11 @@ class VersionRules:
     def _validate_scale(self, obj: Object) -> list[Cause]:
         if self.scale is None:
             return []
-        where = f".{self.scale.spec_replicas}"
+        paths = self.scale.spec_replicas, self.scale.status_replicas
+        return [cause for path in paths for cause in self._validate_replicas(obj, f".{path}")]
+
+    @staticmethod
+    def _validate_replicas(obj: Object, where: str) -> list[Cause]:
         *parents, name = parse_path(where)
         parent = find_field(obj, tuple(parents))
         if not isinstance(parent, dict) or name not in parent:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_label, dns_subdomain, each, in_go, needs, unique
-from apiserver.objects.kinds.strategy import empty_status, set_missing
+from apiserver.objects.kinds.strategy import empty_status, replace_status_without_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, part, table_of
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
 
@@ -157,6 +157,8 @@ RESOURCE = declare(
     tracks_generation=True,
     defaults=lambda schema: set_missing(schema.setdefault("spec", {}), "matchingPrecedence", 1000),
     prepare_create=empty_status,
+    prepare_status_update=replace_status_without_metadata,
+    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     validate=_validate,
     validate_status=validate_status,
 )

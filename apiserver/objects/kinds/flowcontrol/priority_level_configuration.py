@@ -10,7 +10,7 @@ from math import ceil, log2
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.flowcontrol.flow_schema import EXEMPT, validate_status
-from apiserver.objects.kinds.strategy import empty_status, set_missing
+from apiserver.objects.kinds.strategy import empty_status, replace_status_without_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, part, table_of
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported
 
@@ -116,6 +116,8 @@ RESOURCE = declare(
     tracks_generation=True,
     defaults=_default,
     prepare_create=empty_status,
+    prepare_status_update=replace_status_without_metadata,
+    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     validate=_validate,
     validate_status=validate_status,
 )

@@ -12,7 +12,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import ID_RANGE, MAX_INT32, choice, descending_path, in_go
 from apiserver.objects.kinds.pod_template.windows import validate_windows_options
-from apiserver.objects.meta import Object, duplicate, forbidden, invalid, missing, too_long
+from apiserver.objects.meta import Object, duplicate, forbidden, invalid, missing, shown, too_long
 
 _PROFILES = enum("v1.SeccompProfileType")
 _SYSCTL = re.compile(r"[a-z0-9]([-_a-z0-9]*[a-z0-9])?([./][a-z0-9]([-_a-z0-9]*[a-z0-9])?)*")
@@ -41,8 +41,8 @@ def _seccomp(profile: Object, path: str) -> Causes:
         else:
             yield from descending_path(local, where)
     elif local is not None:
-        shown = in_go(profile, type="", localhostProfile=None)
-        yield invalid(where, shown, "can only be set when seccomp type is Localhost")
+        value = in_go(profile, type="", localhostProfile=None)
+        yield invalid(where, value, "can only be set when seccomp type is Localhost")
 
 
 def _app_armor(profile: Object, path: str) -> list[Cause]:
@@ -137,12 +137,29 @@ def host_namespaces(spec: Object, path: str) -> list[Cause]:
 
 _SECCOMP_POD = "seccomp.security.alpha.kubernetes.io/pod"
 _SECCOMP_CONTAINER = "container.seccomp.security.alpha.kubernetes.io/"
-_APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
+APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
 _APP_ARMOR_PROFILES: Mapping[str, Object] = {
     "runtime/default": {"type": "RuntimeDefault"},
     "unconfined": {"type": "Unconfined"},
 }
 _LOCAL = "localhost/"
+_CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
+
+
+def validate_profile_annotations(annotations: Object, spec: Object, path: str) -> Causes:
+    """path: of the annotations."""
+    for key, value in annotations.items():
+        if key == _SECCOMP_POD or key.startswith(_SECCOMP_CONTAINER):
+            if value.startswith(_LOCAL):
+                yield from descending_path(value.removeprefix(_LOCAL), f"{path}.{key}")
+            elif value not in ("runtime/default", "docker/default", "unconfined"):
+                yield invalid(f"{path}.{key}", value, "must be a valid seccomp profile")
+        elif key.startswith(APP_ARMOR):
+            name = key.removeprefix(APP_ARMOR)
+            if not any(each.get("name") == name for field in _CONTAINER_LISTS for each in spec.get(field) or ()):
+                yield invalid(f"{path}[{key}]", name, "container not found")
+            if value and value not in _APP_ARMOR_PROFILES and not value.startswith(_LOCAL):
+                yield invalid(f"{path}[{key}]", value, f"invalid AppArmor profile name: {shown(value)}")
 
 
 def set_profiles(spec: Object, annotations: Object) -> None:
@@ -150,7 +167,7 @@ def set_profiles(spec: Object, annotations: Object) -> None:
     if (spec.get("os") or {}).get("name") == "windows":
         return
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
-        value = annotations.get(f"{_APP_ARMOR}{container.get('name', '')}")
+        value = annotations.get(f"{APP_ARMOR}{container.get('name', '')}")
         if not value or "appArmorProfile" in (container.get("securityContext") or {}):
             continue
         profile = _APP_ARMOR_PROFILES.get(value)
@@ -166,13 +183,13 @@ def warn_of_profiles(spec: Object, annotations: Object, path: str, *, is_templat
     seccomp = 'non-functional in v1.27+; use the "seccompProfile" field instead'
     if _SECCOMP_POD in annotations and "seccompProfile" not in security:
         found.append(f"{path}[{_SECCOMP_POD}]: {seccomp}")
-    for field in ("initContainers", "containers", "ephemeralContainers"):
+    for field in _CONTAINER_LISTS:
         for container in spec.get(field) or ():
             own, name = container.get("securityContext") or {}, container.get("name", "")
             if f"{_SECCOMP_CONTAINER}{name}" in annotations and "seccompProfile" not in own:
                 found.append(f"{path}[{_SECCOMP_CONTAINER}{name}]: {seccomp}")
             has_field = "appArmorProfile" in security or "appArmorProfile" in own
-            if is_template and not has_field and f"{_APP_ARMOR}{name}" in annotations:
+            if is_template and not has_field and f"{APP_ARMOR}{name}" in annotations:
                 text = 'deprecated since v1.30; use the "appArmorProfile" field instead'
-                found.append(f"{path}[{_APP_ARMOR}{name}]: {text}")
+                found.append(f"{path}[{APP_ARMOR}{name}]: {text}")
     return found

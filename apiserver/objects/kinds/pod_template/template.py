@@ -26,6 +26,7 @@ from apiserver.objects.kinds.fields import (
     unique,
 )
 from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
+from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import (
     CONTAINER_LISTS,
     PodFacts,
@@ -209,7 +210,9 @@ def validate_pod_template(template: Object, path: str) -> Causes:
 def _metadata(template: Object, path: str) -> list[Cause]:
     metadata = template.get("metadata") or {}
     causes = validate_labels(metadata.get("labels") or {}, f"{path}.labels")
-    return causes + validate_annotations(metadata.get("annotations") or {}, f"{path}.annotations")
+    annotations, where = metadata.get("annotations") or {}, f"{path}.annotations"
+    causes += validate_annotations(annotations, where)
+    return [*causes, *validate_pod_annotations(annotations, template.get("spec") or {}, where)]
 
 
 def validate_lasting_template(template: Object, kind: str) -> Causes:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import at_most_100_percent, choice, in_go, int_or_percent
+from apiserver.objects.kinds.fields import at_most_100_percent, choice, conditions, in_go, int_or_percent
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import first_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
@@ -16,6 +16,7 @@ from apiserver.objects.kinds.workloads import status_counts
 from apiserver.objects.meta import Object, invalid
 
 _COUNTS = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods")
+_validate_counts = status_counts(*_COUNTS)
 
 
 def _default(budget: Object) -> None:
@@ -35,6 +36,10 @@ def _validate(budget: Object) -> list[Cause]:
     causes += label_selector(spec.get("selector"), "spec.selector")
     policy, policies = spec.get("unhealthyPodEvictionPolicy"), enum("v1.UnhealthyPodEvictionPolicyType")
     return causes + choice(policy, "spec.unhealthyPodEvictionPolicy", policies, nullable=True)
+
+
+def _validate_status(budget: Object, old: Object) -> list[Cause]:
+    return [*conditions(budget["status"].get("conditions"), "status.conditions"), *_validate_counts(budget, old)]
 
 
 RESOURCE = declare(
@@ -69,5 +74,5 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=first_status(dict.fromkeys(_COUNTS, 0)),
     validate=_validate,
-    validate_status=status_counts(*_COUNTS),
+    validate_status=_validate_status,
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from datetime import UTC, datetime
 
 import pytest
 from cryptography import x509
@@ -31,6 +32,14 @@ def request_pem(common_name="ada", *organizations):
 def signing_request(name="r", pem=None, signer="kubernetes.io/kube-apiserver-client", **spec):
     spec = {"request": pem or request_pem(), "signerName": signer, "usages": ["client auth"], **spec}
     return {"metadata": {"name": name}, "spec": spec}
+
+
+def certificate() -> str:
+    """A self-signed certificate, as `status.certificate` holds it."""
+    key, name = ed25519.Ed25519PrivateKey.generate(), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "ada")])
+    start, end = datetime(2020, 1, 1, tzinfo=UTC), datetime(2040, 1, 1, tzinfo=UTC)
+    signed = x509.CertificateBuilder(name, name, key.public_key(), 1, start, end).sign(key, None)
+    return base64.b64encode(signed.public_bytes(serialization.Encoding.PEM)).decode()
 
 
 def with_condition(obj, kind="Approved"):
@@ -97,7 +106,7 @@ async def test_approving_and_signing_need_permission_for_the_signer(server):
     assert status == 200
     [condition] = approved["status"]["conditions"]
     assert condition["type"] == "Approved" and condition["lastUpdateTime"] == condition["lastTransitionTime"]
-    signed = {**approved, "status": {**approved["status"], "certificate": base64.b64encode(b"x").decode()}}
+    signed = {**approved, "status": {**approved["status"], "certificate": certificate()}}
     status, error = await call(server, ADA, "PUT", f"{PATH}/r/status", signed)
     assert status == 403 and "user not permitted to sign requests" in error["message"]
 
@@ -105,8 +114,8 @@ async def test_approving_and_signing_need_permission_for_the_signer(server):
 async def test_conditions_can_only_be_set_by_the_approval_subresource(server):
     _, obj = await call(server, ADMIN_USER, "POST", PATH, with_condition(signing_request()))
     assert "conditions" not in obj.get("status", {})
-    _, obj = await call(server, ADMIN_USER, "PUT", f"{PATH}/r/status", with_condition(obj))
-    assert "conditions" not in obj.get("status", {})
+    status, error = await call(server, ADMIN_USER, "PUT", f"{PATH}/r/status", with_condition(obj))
+    assert (status, error["reason"]) == (422, "Invalid")
     _, obj = await call(server, ADMIN_USER, "PUT", f"{PATH}/r/approval", with_condition(obj, "Denied"))
     assert [condition["type"] for condition in obj["status"]["conditions"]] == ["Denied"]
     status, obj = await call(server, ADMIN_USER, "PUT", f"{PATH}/r/approval", with_condition(obj))

@@ -537,7 +537,7 @@ async def test_other_controllers_can_write_conditions(api: Api):
         {"status": {"storedVersions": []}},
         Content_Type=MERGE,
     )
-    assert (status, "must have at least one stored version" in response["message"]) == (422, True)
+    assert (status, response["status"]["storedVersions"]) == (200, ["v1"])
 
 
 async def test_unknown_fields_of_embedded_metadata(api: Api):

@@ -202,9 +202,9 @@ async def test_certificate_requests_are_approved_only_by_subresource(http):
     assert status == 201, created
     assert created["spec"].get("username") != "somebody else", "clients must not choose the user"
     created["status"] = {"conditions": [{"type": "Approved", "status": "True", "reason": "R", "message": "m"}]}
-    status, written, _ = await http.call("PUT", f"{requests}/x/status", created)
-    assert (status, written["status"]) == (200, {})
-    created["metadata"]["resourceVersion"] = written["metadata"]["resourceVersion"]
+    status, rejected, _ = await http.call("PUT", f"{requests}/x/status", created)
+    assert status == 422
+    assert 'updates may not add a condition of type "Approved"' in rejected["message"]
     status, approved, _ = await http.call("PUT", f"{requests}/x/approval", created)
     assert status == 200, approved
     assert [condition["type"] for condition in approved["status"]["conditions"]] == ["Approved"]

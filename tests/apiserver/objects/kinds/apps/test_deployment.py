@@ -131,8 +131,10 @@ def test_scale():
     apply_scale(deployments, deployment, {"spec": {}})
     assert deployment["spec"]["replicas"] == 0
     assert scale_of(deployments, deployment)["spec"] == {}
-    assert validate_scale({"spec": {"replicas": 1}}) == []
-    assert [cause.field for cause in validate_scale({"spec": {"replicas": -1}})] == ["spec.replicas"]
+    scale = scale_of(deployments, deployment)
+    assert validate_scale(deployments, scale) == []
+    scale["spec"] = {"replicas": -1}
+    assert [cause.field for cause in validate_scale(deployments, scale)] == ["spec.replicas"]
 
 
 def test_warnings_of_the_template_come_only_if_it_changes():

@@ -28,7 +28,7 @@ def test_status_and_approval_change_different_fields():
         "spec": {"signerName": "a/b"},
         "status": {"conditions": [approved]},
     }
-    signed = {**deep_copy(old), "status": {"certificate": "LQ==", "conditions": [{"type": "Denied", "status": "True"}]}}
+    signed = {**deep_copy(old), "status": {"certificate": "LQ==", "conditions": [{**approved, "reason": "Other"}]}}
     requests.prepare_status_update(signed, old)
     assert signed["status"] == {"certificate": "LQ==", "conditions": [approved]}
 

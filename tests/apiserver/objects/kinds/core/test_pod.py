@@ -210,7 +210,7 @@ def test_spec_and_status_are_updated_separately():
     pods.prepare_update(main, old)
     assert main["status"] == old["status"]
     status = deep_copy(old)
-    status["status"] = {"phase": "Running", "qosClass": "Guaranteed"}
+    status["status"] = {"phase": "Running"}
     status["spec"] = {"containers": []}
     status["metadata"]["labels"] = {"a": "b"}
     status["metadata"]["ownerReferences"] = [{"uid": "1"}]

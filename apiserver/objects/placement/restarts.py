@@ -1,0 +1,35 @@
+"""Decides whether a container that has exited is started again.
+
+The first of its restartPolicyRules that matches the exit code decides; then its own restartPolicy; then that of the pod.
+Source: Kubernetes pkg/api/v1/pod/util.go.
+"""
+
+from __future__ import annotations
+
+from apiserver.objects.meta import Object
+
+RESTART_ALL = "RestartAllContainers"
+"""The action of a rule that restarts all containers of the pod, and first the init containers."""
+
+
+def find_rule(container: Object, exit_code: int) -> str:
+    """The action of the rule that matches: "Restart", RESTART_ALL, or "" if there is none."""
+    for rule in container.get("restartPolicyRules") or ():
+        codes = rule.get("exitCodes") or {}
+        if (exit_code in (codes.get("values") or ())) == (codes.get("operator") == "In"):
+            return str(rule["action"])
+    return ""
+
+
+def is_started_again(container: Object, exit_code: int, pod_policy: str) -> bool:
+    """Whether a container that has ended is started again. pod_policy: the pod's restartPolicy."""
+    if find_rule(container, exit_code):
+        return True
+    policy = container.get("restartPolicy") or pod_policy
+    return policy == "Always" or (policy == "OnFailure" and exit_code != 0)
+
+
+def can_restart_all(spec: Object) -> bool:
+    """Whether a container of the pod has a rule with the action RESTART_ALL."""
+    containers = (*spec["containers"], *(spec.get("initContainers") or ()))
+    return any(rule["action"] == RESTART_ALL for each in containers for rule in each.get("restartPolicyRules") or ())

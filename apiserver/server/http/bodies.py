@@ -240,19 +240,19 @@ _REPEATED_OWNERS = (
 
 
 def drop_repeated_owners(obj: Object) -> list[str]:
-    """Keeps the first of several owner references with the same uid, in place. Returns the warnings."""
+    """Keeps the first of several equal owner references, in place. Returns the warnings."""
     metadata = obj.get("metadata") or {}
     owners = metadata.get("ownerReferences")
     if not owners or len(owners) < 2:
         return []
-    kept: dict[Any, Object] = {}
+    kept: dict[str, Object] = {}
     repeated: dict[Any, None] = {}
     for owner in owners:
-        uid = owner.get("uid")
-        if uid in kept:
-            repeated[uid] = None
+        key = repr(sorted(owner.items()))
+        if key in kept:
+            repeated[owner.get("uid")] = None
         else:
-            kept[uid] = owner
+            kept[key] = owner
     if not repeated:
         return []
     obj["metadata"] = {**metadata, "ownerReferences": list(kept.values())}

@@ -247,9 +247,10 @@ async def test_put_creates_missing_objects_of_some_kinds(api):
 
 async def test_duplicate_owner_references_cause_a_warning(api):
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "o", "uid": "u"}
-    body = {"metadata": {"name": "c", "ownerReferences": [owner, {**owner, "name": "p"}]}}
+    same_uid = {**owner, "name": "p"}
+    body = {"metadata": {"name": "c", "ownerReferences": [owner, same_uid, owner]}}
     made = await api.ok("POST", CONFIGMAPS, body)
-    assert made["metadata"]["ownerReferences"] == [owner]
+    assert made["metadata"]["ownerReferences"] == [owner, same_uid]
     assert "duplicate UID(s) observed: u" in api.headers["warning"]
     await api.ok("PUT", f"{CONFIGMAPS}/c", body)
     assert "duplicate UID(s) observed: u" in api.headers["warning"]

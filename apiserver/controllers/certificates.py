@@ -175,8 +175,8 @@ def _why_not(spec: Object, parsed: Any) -> str:
             return "missing required usage for client certificate: client auth"
         return "organization system:masters is not signed" if "system:masters" in parsed.organizations else ""
     wanted = "server auth" if signer == KUBELET_SERVING else "client auth"
-    if wanted not in usages or not usages <= {*_KEY_USAGES, wanted}:
-        return f"usages must be {wanted}, and beside it digital signature and key encipherment alone"
+    if usages - {"key encipherment"} != {"digital signature", wanted}:
+        return f"usages did not match [{' '.join(sorted({*_KEY_USAGES, wanted}))}]"
     if parsed.organizations != (NODE_GROUP,):
         return f"subject organization is not {NODE_GROUP}"
     if not parsed.common_name.startswith(NODE_PREFIX):

@@ -204,6 +204,17 @@ def covers(pair: Pair, names: Sequence[str]) -> bool:
 
 # ---- certificate requests ----
 
+_SUBJECT_LISTS = (
+    NameOID.COUNTRY_NAME,
+    NameOID.STATE_OR_PROVINCE_NAME,
+    NameOID.LOCALITY_NAME,
+    NameOID.STREET_ADDRESS,
+    NameOID.POSTAL_CODE,
+    NameOID.ORGANIZATION_NAME,
+    NameOID.ORGANIZATIONAL_UNIT_NAME,
+)
+"""The attributes of a subject that can have several values. Source: Go's pkix.Name."""
+
 
 class Request(NamedTuple):
     """A certificate signing request (PKCS #10). names: DNS names and IP addresses. others: email addresses and URIs."""
@@ -248,7 +259,16 @@ def _alternatives(parsed: x509.Certificate | x509.CertificateSigningRequest) -> 
 def sign_request(authority: Pair, request: Request, usages: Sequence[str], seconds: float) -> bytes:
     """Returns a certificate (PEM) with the subject and names of the request. seconds: how long it is valid."""
     parsed = request.parsed
-    return _sign(authority, parsed.subject, parsed.public_key(), usages, _alternatives(parsed), seconds)
+    return _sign(authority, _subject_to_sign(request), parsed.public_key(), usages, _alternatives(parsed), seconds)
+
+
+def _subject_to_sign(request: Request) -> x509.Name:
+    """The attributes that Kubernetes' signer keeps. Approvers see no others, such as a UID or a second Common Name."""
+    subject = request.parsed.subject
+    kept = [attribute for oid in _SUBJECT_LISTS for attribute in subject.get_attributes_for_oid(oid)]
+    for oid in NameOID.COMMON_NAME, NameOID.SERIAL_NUMBER:
+        kept += subject.get_attributes_for_oid(oid)[-1:]
+    return x509.Name(kept)
 
 
 # ---- files ----

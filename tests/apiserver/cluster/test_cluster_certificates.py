@@ -34,11 +34,12 @@ async def start():
 REQUESTS = "certificates.k8s.io/v1/certificatesigningrequests"
 CLIENT = "kubernetes.io/kube-apiserver-client"
 KUBELET_CLIENT, KUBELET_SERVING = f"{CLIENT}-kubelet", "kubernetes.io/kubelet-serving"
+NODE = [("O", "system:nodes"), ("CN", "system:node:n")]
 
 
 def signing_request(name, signer, subject, usages, names=()):
     key = ec.generate_private_key(ec.SECP256R1())
-    oids = {"O": NameOID.ORGANIZATION_NAME, "CN": NameOID.COMMON_NAME}
+    oids = {"O": NameOID.ORGANIZATION_NAME, "CN": NameOID.COMMON_NAME, "DC": NameOID.DOMAIN_COMPONENT}
     builder = x509.CertificateSigningRequestBuilder()
     builder = builder.subject_name(x509.Name([x509.NameAttribute(oids[what], value) for what, value in subject]))
     if names:
@@ -80,14 +81,26 @@ async def test_an_approved_request_is_signed(start):
     assert list(usage) == [x509.oid.ExtendedKeyUsageOID.CLIENT_AUTH]
 
 
+async def test_a_certificate_has_only_the_attributes_that_approvers_see(start):
+    client, _ = await start("certificatesigningrequest-signing-controller", tls=True)
+    subject = [("CN", "first"), ("DC", "example"), ("O", "dev"), ("CN", "ada")]
+    await client.create(REQUESTS, signing_request("ada", CLIENT, subject, ["client auth"]))
+    await approve(client, "ada")
+    done = await changed(client, REQUESTS, "ada", lambda obj: obj.get("status", {}).get("certificate"))
+    certificate = x509.load_pem_x509_certificate(base64.b64decode(done["status"]["certificate"]))
+    assert certificate.subject.rfc4514_string() == "CN=ada,O=dev"
+
+
 @pytest.mark.parametrize(
     ("signer", "subject", "usages", "names"),
     [
         (CLIENT, [("CN", "ada")], ["server auth"], ()),
-        (KUBELET_SERVING, [("O", "system:nodes"), ("CN", "system:node:n")], ["server auth"], ()),
-        (KUBELET_SERVING, [("O", "dev"), ("CN", "system:node:n")], ["server auth"], ("n",)),
-        (KUBELET_CLIENT, [("O", "system:nodes"), ("CN", "n")], ["client auth"], ()),
-        (KUBELET_CLIENT, [("O", "system:nodes"), ("CN", "system:node:n")], ["client auth"], ("n",)),
+        (KUBELET_SERVING, NODE, ["server auth", "digital signature"], ()),
+        (KUBELET_SERVING, NODE, ["server auth"], ("n",)),
+        (KUBELET_SERVING, [("O", "dev"), ("CN", "system:node:n")], ["server auth", "digital signature"], ("n",)),
+        (KUBELET_CLIENT, [("O", "system:nodes"), ("CN", "n")], ["client auth", "digital signature"], ()),
+        (KUBELET_CLIENT, NODE, ["client auth", "digital signature"], ("n",)),
+        (KUBELET_CLIENT, NODE, ["client auth", "key encipherment"], ()),
     ],
 )
 async def test_a_request_that_breaks_the_rules_of_its_signer_fails(start, signer, subject, usages, names):

@@ -1,12 +1,13 @@
 """Admission plugins, which change or refuse objects before they are stored.
 
 `PLUGINS` are in kube-apiserver's order. The server adds those that need more than the object: webhooks, policies, and the plugins
-of `certificates`, `devices` and `roles`, which need its authorizer; and IGNORED_OBJECTS, if nodes of this project exist.
+of `certificates`, `devices`, `node_credentials` and `roles`, which need its authorizer; and IGNORED_OBJECTS, if nodes of this
+project exist.
 """
 
 from collections.abc import Iterable
 
-from apiserver.server.admission import certificates, devices, roles
+from apiserver.server.admission import certificates, devices, node_credentials, roles
 from apiserver.server.admission.api_server import API_SERVER_ADDRESSES
 from apiserver.server.admission.chain import (
     CREATE,

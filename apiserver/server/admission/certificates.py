@@ -15,11 +15,15 @@ from __future__ import annotations
 from base64 import b64decode
 from binascii import Error as Base64Error
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from apiserver.errors import invalid
 from apiserver.objects.meta import Object, forbidden, format_time
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
 from apiserver.server.auth import MASTERS, AuthorizationRequest, User
+
+if TYPE_CHECKING:
+    from kvcluster.security.pki import Request
 
 GROUP = "certificates.k8s.io"
 REQUESTS = f"certificatesigningrequests.{GROUP}"
@@ -39,7 +43,7 @@ def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
             check(attributes, "sign")
 
     async def check_pod_status(attributes: Attributes) -> None:
-        signer, user = _signer(attributes.old), attributes.options.user
+        signer, user = signer_of(attributes.old), attributes.options.user
         if attributes.obj.get("status") == (attributes.old or {}).get("status") or may(user, "sign", signer):
             return
         why = f'User "{user.name}" is not permitted to "sign" for signer "{signer}"'
@@ -47,12 +51,12 @@ def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
         raise invalid(resource.group, resource.kind, attributes.name, causes)
 
     async def check_bundle(attributes: Attributes) -> None:
-        signer = _signer(attributes.obj)
+        signer = signer_of(attributes.obj)
         if signer and not _changes_only_owners(attributes) and not may(attributes.options.user, "attest", signer):
             raise refuse(attributes, f'user not permitted to attest for signerName "{signer}"')
 
     def check(attributes: Attributes, verb: str) -> None:
-        signer = _signer(attributes.old)
+        signer = signer_of(attributes.old)
         if not may(attributes.options.user, verb, signer):
             raise refuse(attributes, f'user not permitted to {verb} requests with signerName "{signer}"')
 
@@ -79,7 +83,7 @@ def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
     )
 
 
-def _signer(obj: Object | None) -> str:
+def signer_of(obj: Object | None) -> str:
     return str(((obj or {}).get("spec") or {}).get("signerName", ""))
 
 
@@ -104,14 +108,18 @@ async def _check_subject(attributes: Attributes) -> None:
     spec = attributes.obj.get("spec") or {}
     if spec.get("signerName") != API_SERVER_CLIENT:
         return
-    from kvcluster.security.pki import PkiError, parse_request
+    if MASTERS in parse_signing_request(attributes).organizations:
+        raise refuse(attributes, f"use of {API_SERVER_CLIENT} signer with {MASTERS} group is not allowed")
+
+
+def parse_signing_request(attributes: Attributes) -> Request:
+    """Parses the PKCS #10 request in a CertificateSigningRequest. Raises Forbidden if it is not valid."""
+    from kvcluster.security.pki import PkiError, parse_request  # here, because it loads cryptography
 
     try:
-        request = parse_request(b64decode(spec.get("request") or ""))
+        return parse_request(b64decode(attributes.obj["spec"].get("request") or ""))
     except (PkiError, Base64Error) as error:
         raise refuse(attributes, f"unable to parse csr: {error}") from None
-    if MASTERS in request.organizations:
-        raise refuse(attributes, f"use of {API_SERVER_CLIENT} signer with {MASTERS} group is not allowed")
 
 
 def _conditions(request: Object) -> list[Object]:

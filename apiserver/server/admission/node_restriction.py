@@ -1,17 +1,24 @@
-"""NodeRestriction: a kubelet writes only its own node, and what belongs to its own pods.
+"""NodeRestriction: a kubelet writes only its own Node, and what belongs to its own pods, whatever its roles allow.
 
-It is on with the authorization mode Node, which decides what a kubelet may read. Source of the rules and texts: the answers of
-kube-apiserver 1.34.3 with this plugin.
+The plugin is enabled with the authorization mode Node, which decides what a kubelet may read. `node_credentials` has its rules
+for tokens and certificates. Source of the rules and messages: Kubernetes, plugin/pkg/admission/noderestriction, and the responses
+of kube-apiserver 1.34.3.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
+from apiserver.errors import not_found
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, claim_of, objects_of_pod
-from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Step, refuse
-from apiserver.server.auth import node_of
+from apiserver.objects.placement import MIRROR, objects_of_pod
+from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.auth import LEASES_NAMESPACE, node_of
+
+Check = Callable[[Attributes, str], Awaitable[None]]
+"""Checks a request of a kubelet, given the name of its node. Raises StatusError to deny it."""
+
+# Nodes ----------------------------------------------------------------------------------------------------------------
 
 _DOMAINS = ("kubernetes.io", "k8s.io")
 _OWN_LABELS = {
@@ -24,178 +31,237 @@ _OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 """Labels of Kubernetes that a kubelet may set on its node."""
 
 
-def _of_kubelets(check: Callable[[Attributes, str], Awaitable[None]]) -> Step:
-    """A step that calls `check` for kubelets, with the name of their node."""
-
-    async def step(attributes: Attributes) -> None:
-        node = node_of(attributes.options.user)
-        if node:
-            await check(attributes, node)
-
-    return step
+def _is_in(label: str, domains: Collection[str]) -> bool:
+    domain = label.rpartition("/")[0]
+    return any(domain == each or domain.endswith(f".{each}") for each in domains)
 
 
 def _is_reserved(label: str) -> bool:
     """Whether only administrators may set this label of a node, so that pods can trust it."""
-    domain = label.rpartition("/")[0]
-    is_of = any(domain == each or domain.endswith(f".{each}") for each in _DOMAINS)
-    return (
-        is_of
-        and label not in _OWN_LABELS
-        and not any(domain == each or domain.endswith(f".{each}") for each in _OWN_DOMAINS)
-    )
+    return _is_in(label, _DOMAINS) and label not in _OWN_LABELS and not _is_in(label, _OWN_DOMAINS)
 
 
-@_of_kubelets
+def _changed_reserved_labels(new: Object, old: Object) -> str:
+    labels, before = (node["metadata"].get("labels") or {} for node in (new, old))
+    changed = [label for label in {*labels, *before} if labels.get(label) != before.get(label)]
+    return ", ".join(sorted(filter(_is_reserved, changed)))
+
+
 async def _check_node(attributes: Attributes, node: str) -> None:
-    new, old = attributes.obj, attributes.old
-    if attributes.name != node:
-        raise refuse(attributes, f'node "{node}" is not allowed to modify node "{attributes.name}"')
-    labels, known = new["metadata"].get("labels") or {}, ((old or {}).get("metadata") or {}).get("labels") or {}
-    changed = sorted(each for each in {*labels, *known} if labels.get(each) != known.get(each) and _is_reserved(each))
-    if old is None:
-        if changed:
-            raise refuse(attributes, f'node "{node}" is not allowed to set the following labels: {", ".join(changed)}')
-        return
-    if changed:
-        raise refuse(attributes, f"is not allowed to modify labels: {', '.join(changed)}")
-    if (new["spec"].get("taints") or []) != (old["spec"].get("taints") or []):
-        raise refuse(attributes, f'node "{node}" is not allowed to modify taints')
-    if new["spec"].get("configSource") and new["spec"]["configSource"] != old["spec"].get("configSource"):
+    name = _requested_name(attributes)
+    if name != node:
+        raise refuse(attributes, f'node "{node}" is not allowed to modify node "{name}"')
+    if attributes.operation == CREATE:
+        _check_new_node(attributes, node)
+    elif attributes.operation == UPDATE:
+        _check_node_update(attributes, node)
+
+
+def _check_new_node(attributes: Attributes, node: str) -> None:
+    if attributes.obj["spec"].get("configSource") is not None:
+        raise refuse(attributes, f'node "{node}" is not allowed to create pods with a non-nil configSource')
+    if labels := _changed_reserved_labels(attributes.obj, {"metadata": {}}):
+        raise refuse(attributes, f'node "{node}" is not allowed to set the following labels: {labels}')
+
+
+def _check_node_update(attributes: Attributes, node: str) -> None:
+    assert attributes.old is not None
+    if attributes.obj["spec"].get("configSource") not in (None, attributes.old["spec"].get("configSource")):
         raise refuse(attributes, f'node "{node}" is not allowed to update configSource to a new non-nil configSource')
-    if new["metadata"].get("ownerReferences") != old["metadata"].get("ownerReferences"):
-        raise refuse(attributes, f'node "{node}" is not allowed to modify ownerReferences')
+    for part, field in ("spec", "taints"), ("metadata", "ownerReferences"):
+        if _changes(attributes, part, field):
+            raise refuse(attributes, f'node "{node}" is not allowed to modify {field}')
+    if labels := _changed_reserved_labels(attributes.obj, attributes.old):
+        raise refuse(attributes, f"is not allowed to modify labels: {labels}")
 
 
-@_of_kubelets
+# Pods -----------------------------------------------------------------------------------------------------------------
+
+_FIXED_POD_FIELDS = {
+    ("metadata", "labels"): "labels through pod status",
+    ("status", "resourceClaimStatuses"): "resource claim statues",
+    ("status", "extendedResourceClaimStatus"): "extended resource claim status",
+    ("status", "nodeAllocatableResourceClaimStatuses"): "node allocatable resource claim statuses",
+}
+"""What a kubelet may not change through pods/status, with the wording of the error. A node may read the claims named there."""
+
+_REFERRING_VOLUMES = {
+    "csi": "csidrivers (via CSI volumes)",
+    "glusterfs": "endpoints (via glusterFS volumes)",
+    "persistentVolumeClaim": "persistentvolumeclaims",
+    "ephemeral": "persistentvolumeclaims (via ephemeral volumes)",
+}
+_REFERRING_PROJECTIONS = {
+    "serviceAccountToken": "serviceaccounts (via projected volumes)",
+    "clusterTrustBundle": "clustertrustbundles",
+    "podCertificate": "podcertificates",
+}
+"""Sources of volumes that refer to API objects other than Secrets and ConfigMaps, with the wording of the error."""
+
+
 async def _check_pod(attributes: Attributes, node: str) -> None:
-    pod, old = attributes.obj, attributes.old
-    if old is None:
-        await _check_mirror(attributes, node, pod)
-        return
-    if old["spec"].get("nodeName") != node:
-        what = "delete pods" if attributes.operation == DELETE else "update pod status for pods"
-        raise refuse(attributes, f'node "{node}" can only {what} with spec.nodeName set to itself')
-    if attributes.operation == DELETE:
-        return
-    if pod["metadata"].get("labels") != old["metadata"].get("labels"):
-        raise refuse(attributes, f'node "{node}" cannot update labels through pod status')
-    claims = [(each.get("status") or {}).get("resourceClaimStatuses") for each in (pod, old)]
-    if claims[0] != claims[1]:
-        raise refuse(attributes, f'node "{node}" cannot update resource claim statues')
+    subresource = attributes.subresource
+    if subresource == "status":
+        _check_pod_status(attributes, node)
+    elif subresource == "eviction":
+        await _check_eviction(attributes, node)
+    elif subresource:
+        why = f"unexpected pod subresource \"{subresource}\", only 'status' and 'eviction' are allowed"
+        raise refuse(attributes, why)
+    elif attributes.operation == CREATE:
+        await _check_mirror_pod(attributes, node)
+    elif attributes.operation == UPDATE:
+        raise refuse(attributes, f'unexpected operation "UPDATE", node "{node}" can only create and delete mirror pods')
+    elif _node_name(attributes.old) != node:
+        raise refuse(attributes, f'node "{node}" can only delete pods with spec.nodeName set to itself')
 
 
-async def _check_mirror(attributes: Attributes, node: str, pod: Object) -> None:
-    """Checks a new pod: it must stand for one that the kubelet runs from a file."""
+def _check_pod_status(attributes: Attributes, node: str) -> None:
+    if _node_name(attributes.old) != node:
+        raise refuse(attributes, f'node "{node}" can only update pod status for pods with spec.nodeName set to itself')
+    for (part, field), what in _FIXED_POD_FIELDS.items():
+        if _changes(attributes, part, field):
+            raise refuse(attributes, f'node "{node}" cannot update {what}')
+
+
+async def _check_eviction(attributes: Attributes, node: str) -> None:
+    pod = await get_known(attributes, "pods", attributes.namespace, attributes.name)
+    if _node_name(pod) != node:
+        raise refuse(attributes, f"node {node} can only evict pods with spec.nodeName set to itself")
+
+
+async def _check_mirror_pod(attributes: Attributes, node: str) -> None:
+    """Checks a new pod: it must represent a static pod, which the kubelet runs from a file."""
+    pod = attributes.obj
     if MIRROR not in (pod["metadata"].get("annotations") or {}):
         why = f'pod does not have "{MIRROR}" annotation, node "{node}" can only create mirror pods'
         raise refuse(attributes, why)
-    if pod["spec"].get("nodeName") != node:
+    if _node_name(pod) != node:
         raise refuse(attributes, f'node "{node}" can only create pods with spec.nodeName set to itself')
-    owners = pod["metadata"].get("ownerReferences") or []
-    owner = owners[0] if len(owners) == 1 else {}
+    await _check_owner(attributes, node)
+    if reference := next(_api_references(pod), ""):
+        raise refuse(attributes, f'node "{node}" can not create pods that reference {reference}')
+
+
+async def _check_owner(attributes: Attributes, node: str) -> None:
+    owner, *others = attributes.obj["metadata"].get("ownerReferences") or [{}]
+    if others:
+        raise refuse(attributes, f'node "{node}" can only create pods with a single owner reference set to itself')
     if (owner.get("apiVersion"), owner.get("kind"), owner.get("name")) != ("v1", "Node", node):
         raise refuse(attributes, f'node "{node}" can only create pods with an owner reference set to itself')
     if not owner.get("controller"):
         raise refuse(attributes, f'node "{node}" can only create pods with a controller owner reference set to itself')
     if owner.get("blockOwnerDeletion"):
         raise refuse(attributes, f'node "{node}" must not set blockOwnerDeletion on an owner reference')
-    found = await attributes.objects.find_known("nodes", "", node)
-    uid = "" if found is None else found["metadata"]["uid"]
+    uid = (await get_known(attributes, "nodes", "", node))["metadata"]["uid"]
     if uid != owner.get("uid"):
-        raise refuse(attributes, f"node {node} UID mismatch: expected {owner.get('uid')} got {uid}")
-    for plural in sorted({plural for plural, _, _ in objects_of_pod(pod)}):
-        raise refuse(attributes, f'node "{node}" can not create pods that reference {plural}')
+        raise refuse(attributes, f"node {node} UID mismatch: expected {owner.get('uid', '')} got {uid}")
 
 
-@_of_kubelets
-async def _check_eviction(attributes: Attributes, node: str) -> None:
-    pod = await attributes.objects.find_known("pods", attributes.namespace, attributes.name)
-    if pod is not None and pod["spec"].get("nodeName") != node:
-        raise refuse(attributes, f"node {node} can only evict pods with spec.nodeName set to itself")
-
-
-@_of_kubelets
-async def _check_claim(attributes: Attributes, node: str) -> None:
-    def others(claim: Object) -> Object:
-        status = {**(claim.get("status") or {}), "capacity": None, "conditions": None}
-        metadata = {**claim["metadata"], "managedFields": None, "resourceVersion": None}
-        return {**claim, "metadata": metadata, "status": status}
-
-    if others(attributes.obj) != others(attributes.old or {"metadata": {}}):
-        why = f'node "{node}" is not allowed to update fields other than status.quantity and status.conditions'
-        raise refuse(attributes, why)
-
-
-@_of_kubelets
-async def _check_token(attributes: Attributes, node: str) -> None:
-    spec = attributes.obj["spec"]
-    bound, audiences = spec.get("boundObjectRef") or {}, spec.get("audiences") or []
-    if bound.get("kind") != "Pod":
-        raise refuse(attributes, "node requested token not bound to a pod")
-    if not bound.get("uid"):
-        raise refuse(attributes, "node requested token with a pod binding without a uid")
-    pod = await attributes.objects.find_known("pods", attributes.namespace, bound.get("name") or "")
-    if pod is None:
-        return  # the request itself says that the pod does not exist
-    if pod["spec"].get("nodeName") != node:
-        raise refuse(attributes, "node requested token bound to a pod scheduled on a different node")
-    if len(audiences) > 1:
-        raise refuse(attributes, "node may only request 0 or 1 audiences")
-    if audiences and audiences[0] not in await _audiences_of(attributes, pod):
-        user = attributes.options.user.name
-        why = f'audience "{audiences[0]}" not found in pod spec volume'
-        raise refuse(attributes, f"{why}, {user} is not authorized to request tokens for this audience")
-
-
-async def _audiences_of(attributes: Attributes, pod: Object) -> set[str]:
-    """For whom the tokens in the pod's volumes are."""
-    found: set[str] = set()
-    drivers: set[str] = set()
+def _api_references(pod: Object) -> Iterator[str]:
+    """Yields the resources that a pod refers to, in the order in which Kubernetes looks for them."""
+    named = {plural for plural, _, _ in objects_of_pod(pod)}
+    yield from (plural for plural in ("serviceaccounts", "secrets", "configmaps") if plural in named)
+    if pod["spec"].get("resourceClaims"):
+        yield "resourceclaims"
     for volume in pod["spec"].get("volumes") or ():
+        yield from (what for field, what in _REFERRING_VOLUMES.items() if field in volume)
         for source in (volume.get("projected") or {}).get("sources") or ():
-            if source.get("serviceAccountToken"):
-                found.add(source["serviceAccountToken"].get("audience") or "")
-        drivers.add((volume.get("csi") or {}).get("driver") or "")
-        claim = claim_of(volume, pod["metadata"]["name"])
-        if claim:
-            drivers.add(await _driver_of(attributes, claim))
-    for name in drivers - {""}:
-        driver = await attributes.objects.find_known("csidrivers.storage.k8s.io", "", name) or {"spec": {}}
-        found |= {each.get("audience") or "" for each in driver["spec"].get("tokenRequests") or ()}
+            yield from (what for field, what in _REFERRING_PROJECTIONS.items() if field in source)
+
+
+# Other resources ------------------------------------------------------------------------------------------------------
+
+_EXPANSION_FIELDS = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
+"""The status fields of a PersistentVolumeClaim with which a kubelet reports a volume expansion."""
+
+
+async def _check_volume_claim(attributes: Attributes, node: str) -> None:
+    if attributes.subresource != "status":
+        raise refuse(attributes, "may only update PVC status")
+    assert attributes.old is not None
+    writable = {"metadata": ("managedFields", "resourceVersion"), "spec": (), "status": _EXPANSION_FIELDS}
+    for part, allowed in writable.items():
+        fields = {*(attributes.obj.get(part) or ()), *(attributes.old.get(part) or ())}
+        if any(_changes(attributes, part, field) for field in fields.difference(allowed)):
+            why = f'node "{node}" is not allowed to update fields other than status.quantity and status.conditions'
+            raise refuse(attributes, why)
+
+
+async def _check_lease(attributes: Attributes, node: str) -> None:
+    if attributes.namespace != LEASES_NAMESPACE:
+        raise refuse(attributes, f'can only access leases in the "{LEASES_NAMESPACE}" system namespace')
+    if _requested_name(attributes) != node:
+        raise refuse(attributes, "can only access node lease with the same name as the requesting node")
+
+
+async def _check_csi_node(attributes: Attributes, node: str) -> None:
+    if _requested_name(attributes) != node:
+        raise refuse(attributes, "can only access CSINode with the same name as the requesting node")
+
+
+async def _check_slice(attributes: Attributes, node: str) -> None:
+    """Updates are left to the authorizer, because the node of a ResourceSlice is immutable."""
+    if attributes.operation != UPDATE and _node_name(attributes.obj or attributes.old) != node:
+        verb = attributes.operation.lower()
+        raise refuse(attributes, f"can only {verb} ResourceSlice with the same NodeName as the requesting node")
+
+
+# Shared by the checks -------------------------------------------------------------------------------------------------
+
+
+def _node_name(obj: Object | None) -> str:
+    return str(((obj or {}).get("spec") or {}).get("nodeName") or "")
+
+
+def _requested_name(attributes: Attributes) -> str:
+    return "" if attributes.is_unnamed else attributes.name
+
+
+def _changes(attributes: Attributes, part: str, field: str) -> bool:
+    """Whether an update changes a field of the metadata, spec or status. An empty field equals a missing one."""
+    new, old = ((obj.get(part) or {}).get(field) or None for obj in (attributes.obj, attributes.old or {}))
+    return bool(new != old)
+
+
+async def get_known(attributes: Attributes, resource_name: str, namespace: str, name: str) -> Object:
+    """Returns an object. Raises NotFound, which names the resource in the singular, as the listers of Kubernetes do."""
+    found = await attributes.objects.find_known(resource_name, namespace, name)
+    if found is None:
+        plural, _, group = resource_name.partition(".")
+        raise not_found(group, plural.removesuffix("s"), name)
     return found
 
 
-async def _driver_of(attributes: Attributes, claim_name: str) -> str:
-    claim = await attributes.objects.find_known("persistentvolumeclaims", attributes.namespace, claim_name)
-    name = (claim or {}).get("spec", {}).get("volumeName")
-    volume = await attributes.objects.find_known("persistentvolumes", "", name) if name else None
-    return ((volume or {}).get("spec", {}).get("csi") or {}).get("driver") or ""
+def restrict_nodes(checks: Mapping[str, Check]) -> Plugin:
+    """Builds a plugin that checks every write of a kubelet.
+
+    It runs in the mutating phase, before the registry restores the fields that a status update may not change.
+
+    Args:
+        checks: The check for each resource and all its subresources, by `Resource.full_name`.
+    """
+
+    async def step(attributes: Attributes) -> None:
+        user = attributes.options.user
+        node = node_of(user)
+        if node is None:
+            return
+        if not node:
+            raise refuse(attributes, f'could not determine node from user "{user.name}"')
+        if check := checks.get(attributes.resource.full_name):
+            await check(attributes, node)
+
+    return Plugin("NodeRestriction", mutate=(PluginStep(step, (CREATE, UPDATE, DELETE)),))
 
 
-@_of_kubelets
-async def _check_own_name(attributes: Attributes, node: str) -> None:
-    """For Leases and CSINodes, which have the name of their node."""
-    if attributes.name != node:
-        kind = "node lease" if attributes.resource.plural == "leases" else "CSINode"
-        raise refuse(attributes, f"can only access {kind} with the same name as the requesting node")
-
-
-@_of_kubelets
-async def _check_slice(attributes: Attributes, node: str) -> None:
-    if attributes.obj["spec"].get("nodeName") != node:
-        raise refuse(attributes, "can only create ResourceSlice with the same NodeName as the requesting node")
-
-
-NODE_RESTRICTION = Plugin(
-    "NodeRestriction",
-    mutate=(  # before fields are restored that an update of the status may not change
-        PluginStep(_check_node, (CREATE, UPDATE), ("nodes", "nodes/status")),
-        PluginStep(_check_pod, (CREATE, UPDATE, DELETE), ("pods", "pods/status")),
-        PluginStep(_check_eviction, (CREATE,), ("pods/eviction",)),
-        PluginStep(_check_claim, (UPDATE,), ("persistentvolumeclaims/status",)),
-        PluginStep(_check_token, (CREATE,), ("serviceaccounts/token",)),
-        PluginStep(_check_own_name, (CREATE,), ("leases.coordination.k8s.io", "csinodes.storage.k8s.io")),
-        PluginStep(_check_slice, (CREATE,), ("resourceslices.resource.k8s.io",)),
-    ),
+NODE_RESTRICTION = restrict_nodes(
+    {
+        "nodes": _check_node,
+        "pods": _check_pod,
+        "persistentvolumeclaims": _check_volume_claim,
+        "leases.coordination.k8s.io": _check_lease,
+        "csinodes.storage.k8s.io": _check_csi_node,
+        "resourceslices.resource.k8s.io": _check_slice,
+    }
 )

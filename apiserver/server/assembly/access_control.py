@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from apiserver.config import AccessConfig
-from apiserver.server.admission import Plugin, certificates, devices, roles
+from apiserver.server.admission import Plugin, certificates, devices, node_credentials, roles
 from apiserver.server.assembly.identity import (
     ADMIN_GROUPS,
     ADMIN_NAME,
@@ -148,7 +148,11 @@ class AccessControl:
     def plugins(self) -> tuple[Plugin, ...]:
         """Admission plugins that use the authorizer."""
         allows = self.authorizer.allows
-        plugins = certificates.build_plugin(allows), devices.build_plugin(self.authorizer.decide)
+        plugins = (
+            node_credentials.build_plugin(allows),
+            certificates.build_plugin(allows),
+            devices.build_plugin(self.authorizer.decide),
+        )
         if not self._has_roles:
             return plugins
         return *plugins, roles.build_plugin(allows, self.authorizer.rules, self._find_role_rules)

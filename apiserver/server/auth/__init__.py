@@ -24,7 +24,7 @@ from apiserver.server.auth.credentials import (
 from apiserver.server.auth.escalation import escalation_text
 from apiserver.server.auth.front_proxy import FrontProxies, ProxyHeaders
 from apiserver.server.auth.impersonation import IMPERSONATION, impersonate
-from apiserver.server.auth.node_access import NODE_GROUP, NodeAuthorizer, NodeObjects, node_of
+from apiserver.server.auth.node_access import LEASES_NAMESPACE, NODE_GROUP, NodeAuthorizer, NodeObjects, node_of
 from apiserver.server.auth.rbac import RoleIndex
 from apiserver.server.auth.service_account_tokens import (
     DEFAULT_SECONDS,

@@ -4,7 +4,7 @@
 
     pods                → Secrets, ConfigMaps, claims, the service account
     persistentvolumes   → the Secrets of the volume, for nodes whose pods use its claim
-    volumeattachments, resourceslices   belong to the node that they name
+    volumeattachments, resourceslices, podcertificaterequests   belong to the node that they name
 
 Everything else is decided by the rules of the ClusterRole system:node. The admission plugin NodeRestriction then checks what a
 node writes. Source of the rules and texts: the answers of kube-apiserver 1.34.3 with --authorization-mode Node,RBAC.
@@ -25,11 +25,11 @@ NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
 LEASES_NAMESPACE = "kube-node-lease"
 
 
-def node_of(user: User) -> str:
-    """The name of the node whose kubelet this user is; "" for others."""
-    return (
-        user.name.removeprefix(NODE_PREFIX) if user.name.startswith(NODE_PREFIX) and NODE_GROUP in user.groups else ""
-    )
+def node_of(user: User) -> str | None:
+    """The name of the node whose kubelet this user is; None for others. The user "system:node:" is a node without a name."""
+    if user.name.startswith(NODE_PREFIX) and NODE_GROUP in user.groups:
+        return user.name.removeprefix(NODE_PREFIX)
+    return None
 
 
 class NodeObjects:
@@ -87,8 +87,10 @@ class NodeAuthorizer:
     def decide(self, access: AuthorizationRequest) -> Decision:
         """A refusal only means that this authorizer does not allow it."""
         node = node_of(access.user)
-        if not node:
+        if node is None:
             return Decision(False)
+        if not node:
+            return Decision(False, f'unknown node for user "{access.user.name}"')
         check = _CHECKS.get((access.group, access.resource))
         why = None if check is None or access.path else check(node, access)
         if why == _RELATED:
@@ -178,10 +180,22 @@ def _node(node: str, access: AuthorizationRequest) -> str | None:
 def _pod(node: str, access: AuthorizationRequest) -> str | None:
     if access.subresource or access.verb not in ("get", "list", "watch"):
         return None
-    if access.name or access.verb == "get":
+    if access.verb == "get":
         return _RELATED
-    only_own = "can only list/watch pods with spec.nodeName field selector"
-    return "" if access.selected_node == node else only_own
+    if access.selected_node == node:
+        return ""
+    return _RELATED if access.name else "can only list/watch pods with spec.nodeName field selector"
+
+
+def _pod_certificate(node: str, access: AuthorizationRequest) -> str:
+    if access.subresource:
+        return "nodes may not access the status subresource of PodCertificateRequests"
+    if access.verb in ("list", "watch"):
+        only_own = "can only list/watch podcertificaterequests with nodeName field selector"
+        return "" if access.selected_node == node else only_own
+    if access.verb == "get":
+        return _RELATED
+    return "" if access.verb == "create" else f"nodes may not {access.verb} podcertificaterequests"
 
 
 _CHECKS: Mapping[tuple[str, str], Callable[[str, AuthorizationRequest], str | None]] = {
@@ -197,5 +211,6 @@ _CHECKS: Mapping[tuple[str, str], Callable[[str, AuthorizationRequest], str | No
     ("resource.k8s.io", "resourceclaims"): _get,
     ("resource.k8s.io", "resourceslices"): _slice,
     ("coordination.k8s.io", "leases"): _lease,
+    ("certificates.k8s.io", "podcertificaterequests"): _pod_certificate,
 }
 """By group and resource: why a node may not do this; "": it may; None: the rules of the role decide; _RELATED: see there."""

@@ -24,8 +24,12 @@ MODES = ("AlwaysAllow", "AlwaysDeny", "Node", "RBAC")
 RBAC_GROUP = "rbac.authorization.k8s.io"
 ROLES = [(RBAC_GROUP, plural) for plural in ("roles", "clusterroles", "rolebindings", "clusterrolebindings")]
 OBJECTS_OF_NODES = [
-    ("", "pods"), ("", "persistentvolumes"), ("storage.k8s.io", "volumeattachments"), ("resource.k8s.io", "resourceslices")
-]  # fmt: skip
+    ("", "pods"),
+    ("", "persistentvolumes"),
+    ("storage.k8s.io", "volumeattachments"),
+    ("resource.k8s.io", "resourceslices"),
+    ("certificates.k8s.io", "podcertificaterequests"),
+]
 
 ALWAYS_DENY = Authorizer(
     allows=lambda access: False,
@@ -76,7 +80,7 @@ def _authorize_nodes(registry: Registry) -> tuple[Authorizer, StoredIndex]:
     stored = StoredIndex(registry, objects, OBJECTS_OF_NODES)
 
     def decide(access: AuthorizationRequest) -> Decision:
-        if not node_of(access.user):
+        if node_of(access.user) is None:
             return Decision(False)
         stored.refresh()
         return authorizer.decide(access)

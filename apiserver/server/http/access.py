@@ -80,7 +80,9 @@ def authorization_request(request: Request, verb: str = "") -> AuthorizationRequ
         return AuthorizationRequest(request.user, verb, path=request.path)
     name, node = info.name, ""
     if not name and verb in ("list", "watch", "deletecollection"):
-        name, node = selected(request.query, "metadata.name"), selected(request.query, "spec.nodeName")
+        node = selected(request.query, "spec.nodeName")
+        if verb != "deletecollection":
+            name = selected(request.query, "metadata.name")
     return AuthorizationRequest(
         request.user, verb, info.group, info.resource, info.namespace, name, info.subresource, info.version, "", node
     )

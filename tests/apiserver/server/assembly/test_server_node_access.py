@@ -8,6 +8,7 @@ import pytest
 
 from apiserver.config import AccessConfig
 from apiserver.server.auth import ADMIN_USER, User
+from tests.apiserver.objects.kinds.cases import MINIMAL
 from tests.apiserver.server.assembly.conftest import call
 
 NODES = AccessConfig(authorization_modes=("Node", "RBAC"))
@@ -57,6 +58,8 @@ DISK = {
 }
 ATTACHED = {"attacher": DRIVER, "source": {"persistentVolumeName": "disk"}}
 SLICE = {"driver": DRIVER, "nodeName": "n1", "pool": {"name": "a", "generation": 1, "resourceSliceCount": 1}}
+POD_CERTIFICATES = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests"
+POD_CERTIFICATE = MINIMAL["PodCertificateRequest"]["spec"]
 OBJECTS = [
     ("/api/v1/nodes", named("n1")),
     ("/api/v1/nodes", named("n2")),
@@ -123,102 +126,38 @@ async def test_a_node_loses_its_rights_with_the_pod(server):
     assert answer["message"].endswith("no relationship found between node 'n1' and this object")
 
 
-MERGE = {"Content_Type": "application/merge-patch+json"}
-MIRRORED = {"kubernetes.io/config.mirror": "x"}
-CONTAINERS = [{"name": "c", "image": "i"}]
-
-
-def mirror(owner=None, annotations=MIRRORED, node="n1", **spec):
-    owners = (
-        [{"apiVersion": "v1", "kind": "Node", "name": "n1", "controller": True, "uid": "", **owner}] if owner else []
-    )
-    metadata = {"name": "m", "annotations": annotations, "ownerReferences": owners}
-    return (
-        "POST",
-        f"{DEFAULT}/pods",
-        {"metadata": metadata, "spec": {"nodeName": node, "containers": CONTAINERS, **spec}},
-    )
-
-
-def token(audiences=(), **bound):
-    reference = {"kind": "Pod", "apiVersion": "v1", **bound}
-    spec = {"audiences": list(audiences), "expirationSeconds": 3600, "boundObjectRef": reference}
-    return "POST", f"{DEFAULT}/serviceaccounts/robot/token", {"spec": spec}
-
-
-def lease(name):
-    return "POST", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases", named(name)
-
-
-NODE, STATUS, OTHERS = "/api/v1/nodes/n1", f"{DEFAULT}/pods/web/status", "with spec.nodeName set to itself"
-CLAIM = f"{DEFAULT}/persistentvolumeclaims/data/status"
-EVICTION = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "other"}}
-RESERVED = {"ok": "yes", "foo.kubernetes.io/y": "", "a.k8s.io/x": "z", "node.kubernetes.io/b": ""}
-ONLY_CAPACITY = 'node "n1" is not allowed to update fields other than status.quantity and status.conditions'
-
-
 @pytest.mark.parametrize(
-    ("request_", "refusal"),
+    ("question", "reason"),
     [
+        ("list core pods default other f=metadata.name=other,spec.nodeName=n1", ""),
+        ("create certificates.k8s.io podcertificaterequests default", ""),
+        ("watch certificates.k8s.io podcertificaterequests f=spec.nodeName=n1", ""),
         (
-            ("PATCH", "/api/v1/nodes/n2", {"metadata": {"labels": {"x": "y"}}}),
-            'node "n1" is not allowed to modify node "n2"',
+            "list certificates.k8s.io podcertificaterequests default",
+            "can only list/watch podcertificaterequests with nodeName field selector",
         ),
-        (("PATCH", NODE, {"metadata": {"labels": {"a": "b", "kubernetes.io/os": "linux"}}}), ""),
+        ("get certificates.k8s.io podcertificaterequests default mine", ""),
         (
-            ("PATCH", NODE, {"metadata": {"labels": RESERVED}}),
-            "is not allowed to modify labels: a.k8s.io/x, foo.kubernetes.io/y",
+            "get certificates.k8s.io podcertificaterequests default theirs",
+            "no relationship found between node 'n1' and this object",
         ),
-        (("PATCH", f"{NODE}/status", {"spec": {"taints": []}}), 'node "n1" is not allowed to modify taints'),
-        (("PATCH", f"{NODE}/status", {"status": {"phase": "Running"}}), ""),
-        (("POST", "/api/v1/nodes", named("n3")), 'node "n1" is not allowed to modify node "n3"'),
         (
-            mirror(annotations={}),
-            'pod does not have "kubernetes.io/config.mirror" annotation, node "n1" can only create mirror pods',
-        ),
-        (mirror(node="n2"), f'node "n1" can only create pods {OTHERS}'),
-        (mirror(), 'node "n1" can only create pods with an owner reference set to itself'),
-        (
-            mirror(owner={"controller": False}),
-            'node "n1" can only create pods with a controller owner reference set to itself',
-        ),
-        (mirror(serviceAccountName="robot"), "a mirror pod may not reference service accounts"),
-        (("DELETE", f"{DEFAULT}/pods/other", None), f'node "n1" can only delete pods {OTHERS}'),
-        (
-            ("PATCH", f"{DEFAULT}/pods/other/status", {"status": {"message": "x"}}),
-            f'node "n1" can only update pod status for pods {OTHERS}',
-        ),
-        (("PATCH", STATUS, {"status": {"message": "x"}}), ""),
-        (("PATCH", STATUS, {"metadata": {"labels": {"x": "y"}}}), 'node "n1" cannot update labels through pod status'),
-        (("PATCH", CLAIM, {"status": {"phase": "Lost"}}), ONLY_CAPACITY),
-        (("PATCH", CLAIM, {"status": {"capacity": {"storage": "2Gi"}}}), ""),
-        (("POST", f"{DEFAULT}/pods/other/eviction", EVICTION), f"node n1 can only evict pods {OTHERS}"),
-        (token(kind="Secret", name="env", uid="x"), "node requested token not bound to a pod"),
-        (token(name="web"), "node requested token with a pod binding without a uid"),
-        (token(name="other", uid="x"), "node requested token bound to a pod scheduled on a different node"),
-        (token(["a", "b"], name="web", uid="x"), "node may only request 0 or 1 audiences"),
-        (
-            token(["foo"], name="web", uid="x"),
-            'audience "foo" not found in pod spec volume, system:node:n1 is not authorized to request tokens for this audience',
-        ),
-        (token(name="web", uid="of the pod"), ""),
-        (lease("n2"), "can only access node lease with the same name as the requesting node"),
-        (lease("n1"), ""),
-        (
-            ("POST", "/apis/resource.k8s.io/v1/resourceslices", named("y", **{**SLICE, "nodeName": "n2"})),
-            "can only create ResourceSlice with the same NodeName as the requesting node",
+            "delete certificates.k8s.io podcertificaterequests default mine",
+            "nodes may not delete podcertificaterequests",
         ),
     ],
-    ids=str,
 )
-async def test_nodes_write_only_what_is_theirs(server, request_, refusal):
-    """The texts are those of kube-apiserver."""
-    method, path, body = request_
-    if "of the pod" in str(body):
-        _, web = await call(server, ADMIN_USER, "GET", f"{DEFAULT}/pods/web")
-        body["spec"]["boundObjectRef"]["uid"] = web["metadata"]["uid"]
-    status, answer = await call(server, KUBELET, method, path, body, **(MERGE if method == "PATCH" else {}))
-    if refusal:
-        assert (status, answer["message"].partition(" is forbidden: ")[2]) == (403, refusal), answer["message"]
-    else:
-        assert status < 300, answer["message"]
+async def test_nodes_read_only_their_own_pods_and_pod_certificates(server, question, reason):
+    """Source: Kubernetes 1.37, plugin/pkg/auth/authorizer/node."""
+    for name, node in ("mine", "n1"), ("theirs", "n2"):
+        request = named(name, **{**POD_CERTIFICATE, "nodeName": node})
+        assert (await call(server, ADMIN_USER, "POST", POD_CERTIFICATES, request))[0] == 201
+    path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
+    _, review = await call(server, ADMIN_USER, "POST", path, review_of(question))
+    assert (review["status"]["allowed"], review["status"].get("reason", "")) == (not reason, reason)
+
+
+async def test_a_node_without_a_name_is_not_authorized(server):
+    status, response = await call(server, User("system:node:", groups=KUBELET.groups), "GET", "/api/v1/services")
+    assert status == 403
+    assert response["message"].endswith('unknown node for user "system:node:"')

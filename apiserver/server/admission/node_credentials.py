@@ -1,0 +1,179 @@
+"""The rules of NodeRestriction for credentials: a kubelet gets tokens and certificates only for itself and its own pods.
+
+    serviceaccounts/token        bound to a pod of the node, for an audience that the pod's volumes need
+    podcertificaterequests       for a pod of the node, from a signer that the pod's volumes name
+    certificatesigningrequests   to the signers for kubelets: only in the name of the node
+
+A role can grant further audiences and signers, with the verbs below. Source of the rules and messages: see `node_restriction`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from apiserver.errors import StatusError
+from apiserver.objects.meta import Object
+from apiserver.objects.placement import MIRROR, claim_of
+from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
+from apiserver.server.admission.chain import CREATE, Attributes, Plugin, refuse
+from apiserver.server.admission.node_restriction import get_known, restrict_nodes
+from apiserver.server.auth import AuthorizationRequest
+
+AUDIENCE_VERB = "request-serviceaccounts-token-audience"
+SIGNER_VERB = "request-serviceaccounts-podcertificate-signer"
+KUBELET_SIGNERS = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
+
+_MIGRATED_DRIVERS = {
+    "awsElasticBlockStore": "ebs.csi.aws.com",
+    "azureDisk": "disk.csi.azure.com",
+    "azureFile": "file.csi.azure.com",
+    "cinder": "cinder.csi.openstack.org",
+    "gcePersistentDisk": "pd.csi.storage.gke.io",
+    "portworxVolume": "pxd.portworx.com",
+    "vsphereVolume": "csi.vsphere.vmware.com",
+}
+"""The CSI drivers that handle the in-tree volume types."""
+
+Allows = Callable[[AuthorizationRequest], bool]
+
+
+def build_plugin(allows: Allows) -> Plugin:
+    """Builds the part of NodeRestriction that needs the server's authorizer, `allows`."""
+    return restrict_nodes(
+        {
+            "serviceaccounts": partial(_check_token, allows),
+            f"podcertificaterequests.{GROUP}": partial(_check_pod_certificate, allows),
+            REQUESTS: _check_signing_request,
+        }
+    )
+
+
+def _is_granted(allows: Allows, attributes: Attributes, verb: str, resource: str, account: str) -> bool:
+    user, asked = attributes.options.user, attributes.asked
+    return allows(
+        AuthorizationRequest(user, verb, asked.group, resource, attributes.namespace, account, version=asked.version)
+    )
+
+
+def _projections(pod: Object, kind: str) -> Iterator[Object]:
+    """Yields the sources of one kind, such as "podCertificate", of all projected volumes."""
+    for volume in pod["spec"].get("volumes") or ():
+        sources = (volume.get("projected") or {}).get("sources") or ()
+        yield from (source[kind] for source in sources if kind in source)
+
+
+# Tokens ---------------------------------------------------------------------------------------------------------------
+
+
+async def _check_token(allows: Allows, attributes: Attributes, node: str) -> None:
+    if attributes.subresource != "token":
+        return
+    pod = await _get_bound_pod(attributes, node)
+    audience, *others = attributes.obj["spec"].get("audiences") or [""]
+    if others:
+        raise refuse(attributes, "node may only request 0 or 1 audiences")
+    if await _needs_audience(attributes, pod, audience):
+        return
+    if not _is_granted(allows, attributes, AUDIENCE_VERB, audience, attributes.name):
+        user = attributes.options.user.name
+        why = f'audience "{audience}" not found in pod spec volume'
+        raise refuse(attributes, f"{why}, {user} is not authorized to request tokens for this audience")
+
+
+async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
+    bound = attributes.obj["spec"].get("boundObjectRef") or {}
+    if (bound.get("apiVersion"), bound.get("kind")) != ("v1", "Pod") or not bound.get("name"):
+        raise refuse(attributes, "node requested token not bound to a pod")
+    if not bound.get("uid"):
+        raise refuse(attributes, "node requested token with a pod binding without a uid")
+    pod = await get_known(attributes, "pods", attributes.namespace, bound["name"])
+    if bound["uid"] != pod["metadata"]["uid"]:
+        why = f"the UID in the bound object reference ({bound['uid']}) does not match the UID in record"
+        raise refuse(attributes, f"{why}. The object might have been deleted and then recreated")
+    if pod["spec"].get("nodeName") != node:
+        raise refuse(attributes, "node requested token bound to a pod scheduled on a different node")
+    return pod
+
+
+async def _needs_audience(attributes: Attributes, pod: Object, audience: str) -> bool:
+    """Whether a volume of the pod needs a token for this audience. "" is the API server's own.
+
+    Raises Forbidden if none is known to need it, and the claim, volume or driver of one is missing.
+    """
+    if any(token.get("audience", "") == audience for token in _projections(pod, "serviceAccountToken")):
+        return True
+    errors = []
+    for volume in pod["spec"].get("volumes") or ():
+        try:
+            if audience in await _audiences_of_driver(attributes, volume, pod["metadata"]["name"]):
+                return True
+        except StatusError as error:
+            errors.append(error.message)
+    if errors:
+        why = errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]"
+        raise refuse(attributes, f'error validating audience "{audience}": {why}')
+    return False
+
+
+async def _audiences_of_driver(attributes: Attributes, volume: Object, pod_name: str) -> list[str]:
+    """The audiences for which the CSI driver of a pod's volume requests tokens. Raises NotFound."""
+    source = volume
+    if claim_name := claim_of(volume, pod_name):
+        claim = await get_known(attributes, "persistentvolumeclaims", attributes.namespace, claim_name)
+        source = (await get_known(attributes, "persistentvolumes", "", claim["spec"].get("volumeName", "")))["spec"]
+    migrated = (driver for field, driver in _MIGRATED_DRIVERS.items() if field in source)
+    name = (source.get("csi") or {}).get("driver") or next(migrated, "")
+    if not name:
+        return []
+    driver = await get_known(attributes, "csidrivers.storage.k8s.io", "", name)
+    return [request.get("audience", "") for request in driver["spec"].get("tokenRequests") or ()]
+
+
+# Certificates ---------------------------------------------------------------------------------------------------------
+
+
+async def _check_signing_request(attributes: Attributes, node: str) -> None:
+    if attributes.operation != CREATE or signer_of(attributes.obj) not in KUBELET_SIGNERS:
+        return
+    user = attributes.options.user.name
+    if parse_signing_request(attributes).common_name != user:
+        raise refuse(attributes, f"can only create a node CSR with CN={user}")
+
+
+async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: str) -> None:
+    if attributes.operation != CREATE:
+        raise refuse(attributes, f"unexpected operation {attributes.operation}")
+    spec = attributes.obj["spec"]
+    node_name, account, signer = (spec.get(field, "") for field in ("nodeName", "serviceAccountName", "signerName"))
+    if node_name != node:
+        why = f'PodCertificateRequest.Spec.NodeName="{node_name}", which is not the requesting node "{node}"'
+        raise refuse(attributes, why)
+    await _get_named(attributes, "node", "nodes", "")
+    pod = await _get_named(attributes, "pod", "pods", attributes.namespace)
+    subject = f'pod "{attributes.namespace}/{spec["podName"]}"'
+    if pod["spec"].get("nodeName") != node:
+        raise refuse(attributes, f'{subject} is not running on node "{node}" named in the PodCertificateRequest')
+    if MIRROR in (pod["metadata"].get("annotations") or {}):
+        raise refuse(attributes, f"{subject} is a mirror pod")
+    if account != (running := pod["spec"].get("serviceAccountName", "")):
+        why = f'contains serviceAccountName ("{account}") that differs from running pod ("{running}")'
+        raise refuse(attributes, f"PodCertificateRequest for {subject} {why}")
+    await _get_named(attributes, "serviceAccount", "serviceaccounts", attributes.namespace)
+    if any(source.get("signerName") == signer for source in _projections(pod, "podCertificate")):
+        return
+    if not _is_granted(allows, attributes, SIGNER_VERB, signer.replace("/", ":"), account):
+        raise refuse(attributes, f'{subject} does not mount a podCertificate projected volume for signer "{signer}"')
+
+
+async def _get_named(attributes: Attributes, field: str, plural: str, namespace: str) -> Object:
+    """Returns the object that a PodCertificateRequest names in the spec fields `field` + "Name" and `field` + "UID".
+
+    Raises StatusError 500 if there is none, as Kubernetes does: a cache may be behind, so the kubelet should retry.
+    """
+    name, uid = (attributes.obj["spec"].get(field + suffix, "") for suffix in ("Name", "UID"))
+    found = await attributes.objects.find_known(plural, namespace, name)
+    if found is None or found["metadata"]["uid"] != uid:
+        why = f'the PodCertificateRequest names {field} "{name}" with UID "{uid}", which does not exist'
+        raise StatusError(500, "InternalError", why)
+    return found

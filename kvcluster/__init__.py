@@ -1,13 +1,14 @@
 """A pure Python etcd: a Raft-replicated key-value store with etcd's gRPC API, as a server or embedded in a program.
 
-    from kvcluster import Cluster, connect
+    from kvcluster import AsyncCluster, connect
 
-    async with Cluster(members=3) as cluster:            # three members in this process
+    async with AsyncCluster(members=3) as cluster:       # three members in this process
         client = cluster.client()                        # without sockets
         await client.put(b"greeting", b"hello")
         url = await cluster.listen()                     # for etcdctl and any other etcd client
 
-    client = await connect("http://127.0.0.1:2379")      # any etcd v3, ours or a real one
+    async with await connect("http://127.0.0.1:2379") as client:     # any etcd v3, ours or a real one
+        await client.get(b"greeting")
 
 Names are imported on first use, so importing the package is cheap. Errors: kvcluster.errors.
 """

@@ -2,7 +2,8 @@
 
     async with Changes(client, {"Pod": "pods", "Node": "nodes"}) as changes:
         changes.past                                 # what the server still knows
-        async for batch in changes: …
+        async for batch in changes:
+            break                                    # after the next changes
 
 Each kind has a watch of its own, so changes are gathered for a moment and put in the order of their resourceVersions.
 

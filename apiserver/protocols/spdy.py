@@ -4,7 +4,7 @@
     stream = connection.open({"streamtype": "stdin"})       # clients only
     for event in connection.receive(data):                  # Opened, Received, Reset
         connection.accept(event.stream)                     # servers only, for Opened
-        connection.send(event.stream, b"…", is_last=True)
+        connection.send(event.stream, b"output", is_last=True)
     socket.write(connection.take_output())                  # the frames of these calls, and answers to pings
 
     control frame   1 | version 15 bits | type 16 bits | flags 8 bits | length 24 bits | content

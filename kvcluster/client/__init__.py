@@ -4,7 +4,9 @@
 
     async with await connect("http://127.0.0.1:2379") as client:
         await client.put(b"k", b"v")
-        async for batch in await client.watch(b"k", start_revision=1): ...
+        async for batch in await client.watch(b"k", start_revision=1):
+            print(batch.events)
+            break
 
 calls, admin      all RPCs as methods        concurrency   locks, elections, transactions that retry (STM)
 namespace         keys under a prefix        sync          blocking client for programs without an event loop

@@ -1,7 +1,7 @@
 """A client that adds a prefix to every key, and removes it from results (as etcd's clientv3/namespace).
 
     jobs = Namespaced(client, b"jobs/")
-    await jobs.put(b"1", b"…")            # puts jobs/1
+    await jobs.put(b"1", b"new")          # puts jobs/1
 
 All namespaces share the leases.
 """

@@ -1,6 +1,7 @@
 """Client for any etcd v3 server: implements interface.Client over gRPC.
 
-    client = await connect("http://127.0.0.1:2379,http://127.0.0.1:22379")
+    async with await connect("http://127.0.0.1:2379,http://127.0.0.1:22379") as client:
+        await client.put(b"k", b"v")
 
 All calls go to one endpoint, the current one; if it fails, the next one becomes current. Reads are then repeated, writes only if
 they certainly did not happen (retry.py, errors.py); for a write that may have happened an error is raised. Watches resume by

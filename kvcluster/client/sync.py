@@ -4,8 +4,10 @@
 
     with connect("http://127.0.0.1:2379") as client:
         client.put(b"k", b"v")
-        with client.watch(b"k") as watcher:
-            for batch in watcher: ...
+        with client.watch(b"k", start_revision=1) as watcher:
+            for batch in watcher:
+                print(batch.events)
+                break
 
 Can be used from several threads. Raises the same errors as RemoteClient.
 """

@@ -2,7 +2,8 @@
 
 thread = LoopThread("etcd for tests")
 thread.run(cluster.start)                      # blocks until the coroutine has ended; callable from every other thread
-await thread.run_from_loop(cluster.start)      # the same from a coroutine of another event loop
+await thread.run_from_loop(cluster.stop)       # the same from a coroutine of another event loop
+thread.stop()
 
 class Cluster(FrontEnd[AsyncCluster]):
     leader = blocking(AsyncCluster.leader)     # same arguments, same errors, but it blocks

@@ -5,12 +5,13 @@ an Understandable Consensus Algorithm" (Ongaro, Ousterhout 2014; "Raft" in comme
 refinements of etcd's raft library: pre-vote, check quorum, conflict hints, flow control by progress states, reads confirmed by
 rounds of heartbeats.
 
-    node = RawNode(Config(id=1, storage=MemoryStorage(voters=[1]), seed=7))
+    storage = MemoryStorage(voters=[1])
+    node = RawNode(Config(id=1, storage=storage, seed=7))
     node.campaign()
     node.propose([b"hello"])
     while node.has_ready():
         ready = node.ready()
-        storage.append(ready.entries) …            # rawnode.py tells what the caller must do
+        storage.append(ready.entries)              # rawnode.py tells what the caller must do
         node.advance(ready)
 
 Where to read: types (records), rawnode (the interface), raft (the state), step (terms), then one role after the other: follower,

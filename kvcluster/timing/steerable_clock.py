@@ -1,11 +1,12 @@
 """A clock with timers whose time can be moved, for everything that runs in one event loop.
 
+    async def main(clock):
+        clock.call_later(300, evict)            # runs after 300 s of the clock's time
+        await clock.advance(600)                # runs every timer of these 600 s in order, each with all of its consequences
+
     clock = SteerableClock("manual")
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:    # the loop tells the clock when it has nothing to do
         runner.run(main(clock))
-
-    clock.call_later(300, evict)                # runs after 300 s of the clock's time
-    await clock.advance(600)                    # runs every timer of these 600 s in order, each with all of its consequences
 
     mode        passes by itself      waits that are skipped when nothing else is left to do
     "real"      yes                   none

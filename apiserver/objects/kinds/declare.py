@@ -1,6 +1,6 @@
 """Declares a built-in kind: its name, and how it differs from most kinds.
 
-    RESOURCE = declare("apps/v1 daemonsets", table=table_of(NAME, AGE), tracks_generation=True, defaults=_default, …)
+    RESOURCE = declare("apps/v1 daemonsets", table=table_of(NAME, AGE), tracks_generation=True, defaults=_default)
 
 Kind, scope, verbs, short names, categories and subresources come from `resources.json`, which `make kinds` generates from
 published packages. All other arguments are fields of `Resource`; strategy.py has the default hooks.

@@ -3,7 +3,7 @@
 The canonical form has no unknown fields, nulls, optional empty lists and maps, or zero values that Go omits. Quantities and times
 have their canonical text. A value of a wrong type is an error; unknown fields are returned to the caller.
 
-    unknown = decode_typed(pod, types.get("core.v1.Pod"))        # ["spec.bogus", "spec.containers[0].x"]
+    unknown = decode_typed(pod, find_type("core.v1.Pod"))        # ["spec.bogus", "spec.containers[0].x"]
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The journal: records the requests to the API server, for the assertions of a test.
 
-    requests.count(verb="create", resource="jobs")                 how many
-    requests.filter(user_agent="my-operator")                      which ones, the oldest first
-    await requests.wait(verb="patch", resource="deployments")      waits until there is one
-    print(requests.tail())                                         the last ones as a table
+    requests.count(verb="create", resource="jobs")               # how many
+    requests.filter(user_agent="my-operator")                    # which ones, the oldest first
+    await requests.wait(verb="patch", resource="deployments")    # waits until there is one
+    print(requests.tail())                                       # the last ones as a table
 
 A request is in the journal as soon as its response begins. A request that got no response, because its client hung up or it timed
 out, has status 0. The requests of the cluster's own scheduler, controllers and nodes do not displace those of others.

@@ -1,9 +1,9 @@
 """A rule applies a fault to matching requests, until it ends.
 
-with faults.fail(verb="create", resource="jobs"):   until the block ends
+with faults.fail(verb="create", resource="jobs"):   # until the block ends
     ...
-faults.fail(verb="list", times=2)                   until two requests have failed
-rule = faults.delay(5)                              until rule.end() or faults.clear()
+faults.fail(verb="list", times=2)                   # until two requests have failed
+rule = faults.delay(5)                              # until rule.end() or faults.clear()
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ CustomResourceDefinitions, such as escaped dots (.metadata.labels.app\\.kubernet
 .spec.replicas   .spec.*   .status.conditions[?(@.type=="Ready")].status
 .items[0]   .items[]   .items[-1]   .items[0:2]   .items[0,2]   .items[*].name   ..name
 
-find = compile_path(".status.conditions[?(@.type==\\"Ready\\")].status")
-find(obj)  → ["True"]: all values that were found
+find = compile_path('.status.conditions[?(@.type=="Ready")].status')
+find(obj)  # ["True"]: all values that were found
 
 Source of the rules: client-go util/jsonpath. A dot in ['a.b'] separates fields, too, and text after a } is ignored.
 """

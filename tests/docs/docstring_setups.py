@@ -1,0 +1,94 @@
+"""What the examples in docstrings assume: for each module, code that runs before them.
+
+The code may await. `stack` is an AsyncExitStack that is closed after the examples. `address` replaces etcd's default address.
+"""
+
+from __future__ import annotations
+
+SKETCHES = {"apiserver.scheduler.devices", "kvcluster.member.member", "kvcluster.raft.rawnode", "kvcluster.wire.client"}
+"""Modules whose docstrings outline a calling sequence in pseudocode."""
+
+ETCD = """
+import kvcluster
+address = stack.enter_context(kvcluster.Cluster()).url.removeprefix("http://")
+"""
+STORE_CLIENT = """
+import kvcluster
+client = (await stack.enter_async_context(kvcluster.AsyncCluster(members=1))).client()
+"""
+CLUSTER = """
+import apiserver
+cluster = await stack.enter_async_context(apiserver.AsyncLocalCluster(devices="h100"))
+await cluster.wait_ready()
+client, fleet, faults, requests = cluster.client(), cluster.fleet, cluster.traffic.faults, cluster.traffic.requests
+"""
+POD = """
+pod = {"metadata": {"name": "web-0"}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}}
+"""
+SITE = """
+import json, pathlib
+labels = {"app": "blog"}
+template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}}
+spec = {"selector": {"matchLabels": labels}, "template": template}
+site = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "blog"}, "spec": spec}
+pathlib.Path("site.yaml").write_text(json.dumps(site))
+"""
+APPLY_OVER_HTTP = """
+import aiohttp
+url = f"{cluster.url}/apis/apps/v1/namespaces/default/deployments/blog?fieldManager=example"
+async with aiohttp.request("PATCH", url, json=site, headers={"Content-Type": "application/apply-patch+yaml"}):
+    pass
+"""
+TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
+
+SETUPS = {
+    "apiserver.cluster.threaded": SITE,
+    "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",
+    "apiserver.diagnosis.history": CLUSTER,
+    "apiserver.nodes.simulated.device_handle": CLUSTER,
+    "apiserver.nodes.simulated.node_handle": CLUSTER,
+    "apiserver.nodes.simulated.pod_rules": CLUSTER,
+    "apiserver.objects.kinds.declare": TABLES + "\ndef _default(obj): ...",
+    "apiserver.objects.kinds.decoding": "from apiserver.objects.kinds.core.pod import RESOURCE as PODS\nbody = b'{}'",
+    "apiserver.objects.meta.structural.jsonpath": "obj = {'status': {'conditions': [{'type': 'Ready', 'status': 'True'}]}}",
+    "apiserver.objects.meta.typed": POD + "from apiserver.objects.kinds.schemas import find_type",
+    "apiserver.objects.protobuf.decoder": "body = b''",
+    "apiserver.objects.protobuf.encoder": POD,
+    "apiserver.protocols.spdy": """
+import io
+peer, socket = SpdyConnection(), io.BytesIO()
+peer.open({"streamtype": "stdout"})
+data = peer.take_output()
+""",
+    "apiserver.scheduler.simulation": POD + "nodes, pods = [{'metadata': {'name': 'node-0'}}], [pod]",
+    "apiserver.server.traffic": CLUSTER + "server, clock = cluster._api_server, cluster._clock",
+    "apiserver.server.traffic.faults": CLUSTER,
+    "apiserver.server.traffic.journal": CLUSTER + SITE + APPLY_OVER_HTTP,
+    "apiserver.server.traffic.rules": CLUSTER,
+    "kvcluster": ETCD,
+    "kvcluster.client": ETCD,
+    "kvcluster.client.concurrency": STORE_CLIENT,
+    "kvcluster.client.keepalive": STORE_CLIENT + "lease = await client.grant(60)",
+    "kvcluster.client.namespace": STORE_CLIENT,
+    "kvcluster.client.remote": ETCD,
+    "kvcluster.client.sync": ETCD,
+    "kvcluster.cluster.faults": """
+import kvcluster
+cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
+""",
+    "kvcluster.configuration.arguments": """
+from apiserver import AsyncLocalCluster
+from kvcluster.process.loop_thread import FrontEnd
+""",
+    "kvcluster.configuration.settings": "from apiserver.config import AuditConfig",
+    "kvcluster.load": ETCD + "import asyncio",
+    "kvcluster.load.workers": ETCD,
+    "kvcluster.mvcc.chunks": "chunks = [bytes(60), bytes(40)]",
+    "kvcluster.process.loop_thread": "from kvcluster import AsyncCluster\ncluster = AsyncCluster(members=1)",
+    "kvcluster.timing.steerable_clock": "def evict(): ...",
+    "kvcluster.watch": """
+from unittest.mock import Mock
+from kvcluster.mvcc import Store
+store, receiver = Store(), Mock()
+""",
+}

@@ -14,6 +14,7 @@ from apiserver.cli.background import STOP_S, open_folder
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.cli.clusters import find_addresses
 from apiserver.client import is_ready
+from apiserver.diagnosis.changes import find_alarms
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import MemberProcess, StateFolder, end_cluster, start_of
 from kvcluster.process.private_folder import write_private_file
@@ -76,14 +77,22 @@ def _spawn(folder: StateFolder, arguments: Sequence[str]) -> tuple[subprocess.Po
 
 
 def run_status(state_dir: Path | None, *, as_json: bool) -> int:
-    """Prints an overview of the cluster, or its addresses and `ready`. Returns the exit code: 0 if all nodes are Ready."""
+    """Prints an overview of the cluster, or its addresses, `ready` and any `alarms`.
+
+    Returns the exit code: 0 if all nodes are Ready and the store has no alarm.
+    """
 
     async def command() -> int:
         addresses = find_addresses(state_dir)
         async with connect(addresses.kubeconfig) as client:
-            is_up = all(map(is_ready, (await client.list_all("nodes"))[0]))
+            alarms = await find_alarms(client)
+            is_up = not alarms and all(map(is_ready, (await client.list_all("nodes"))[0]))
             if as_json:
-                say(json.dumps({"ready": is_up, **json.loads(addresses.to_json())}))
+                say(
+                    json.dumps(
+                        {"ready": is_up, **({"alarms": alarms} if alarms else {}), **json.loads(addresses.to_json())}
+                    )
+                )
             else:
                 from apiserver.cli.overview import show_overview
 

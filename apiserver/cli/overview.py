@@ -13,6 +13,7 @@ from rich.table import Table
 import kvcluster
 from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, is_mirror, is_ready
+from apiserver.diagnosis.changes import find_alarms
 from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.client import TlsConfig
 from kvcluster.terminal import new_console, say
@@ -80,11 +81,13 @@ def _clients_line() -> str:
 
 
 async def show_overview(client: Client, addresses: Addresses) -> None:
-    """Prints the members of the store, the nodes and pods, and how to use the cluster."""
+    """Prints the members and alarms of the store, the nodes and pods, and how to use the cluster."""
     nodes, _ = await client.list_all("nodes")
     pods = [pod for pod in (await client.list_all("pods"))[0] if not is_mirror(pod)]
     console, tls = new_console(), addresses.store_tls
     console.print(await _members_table(addresses.store_urls, tls))
+    for alarm in await find_alarms(client):
+        say(alarm)
     console.print(_nodes_table(nodes, pods))
     if pods:
         console.print(_pods_table(pods))

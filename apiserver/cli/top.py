@@ -119,11 +119,13 @@ def _draw_unready(known: dict[str, Objects]) -> list[Text]:
     )
 
 
-def _draw(members: list[dict[str, Any]], known: dict[str, Objects], height: int) -> Group:
-    """known: the objects that the user may see, by kind. height: in lines."""
+def _draw(store: Object, known: dict[str, Objects], height: int) -> Group:
+    """store: from /kvcluster/members. known: the objects that the user may see, by kind. height: in lines."""
     nodes = known.get("Node")
     pods = known["Pod"]
-    unready = _draw_unready(known)
+    members = store.get("members", [])
+    alarms = [Text(clean(line), "bold red", no_wrap=True, overflow="ellipsis") for line in store.get("alarms", ())]
+    unready = alarms + _draw_unready(known)
     tables: list[Any] = [*unready, *([_draw_members(members)] if members else [])]
     free = height - (len(members) + FRAME_LINES if members else 0) - FRAME_LINES - len(unready)
     if nodes is not None:
@@ -150,8 +152,8 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
             await informers.synced()
 
             async def draw(height: int) -> Group:
-                members = (await ask_server(client, "/kvcluster/members")).get("members", [])
-                return _draw(members, {kind: each.list() for kind, each in found.items()}, height)
+                store = await ask_server(client, "/kvcluster/members")
+                return _draw(store, {kind: each.list() for kind, each in found.items()}, height)
 
             console = new_console()
             if not console.is_terminal:

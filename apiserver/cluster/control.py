@@ -1,7 +1,8 @@
 """Shows and changes a running cluster over HTTP, for its page and for `apiserver kill`, `pause` and `start`.
 
     GET  /kvcluster/members                  the members of the store; time: "manual" if `advance` is possible; canChange: whether
-                                             the commands below are; stopped: what they have stopped, {NAME: "kill" or "pause"}
+                                             the commands below are; stopped: what they have stopped, {NAME: "kill" or "pause"};
+                                             alarms: a line for each alarm of the store and each full disk
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a member of the store, a node, or a device of a
                                              simulated node, such as "node-0/gpu-3"
     POST /kvcluster/advance {"seconds": 60}  moves the time of the cluster forward
@@ -31,7 +32,7 @@ from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.upstreams import Upstream, open_session
 from kvcluster.client import Client, TlsConfig
-from kvcluster.cluster import MemberStatus, client_status
+from kvcluster.cluster import MemberStatus, client_status, describe_alarms, describe_disks
 from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import BACKLOG, RefusingPods
 
@@ -71,6 +72,7 @@ class Control(ABC):
                     "members": [
                         {"name": row.name, "role": row.state, "revision": row.revision, "lag": row.lag} for row in rows
                     ],
+                    "alarms": describe_disks(rows) + describe_alarms(rows),
                     "time": "manual" if self.has_clock else "real",
                     "canChange": self.can_change,
                     "stopped": self._stopped,

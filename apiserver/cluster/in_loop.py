@@ -317,6 +317,7 @@ class AsyncLocalCluster:
             from kvcluster.server import check_hash  # here, because few clusters begin with one
 
             await self._store.snapshots.load(check_hash(read_file(self._snapshot)))
+            await self._store.faults.free_quota()  # a backup has the alarms of its cluster
         access = self._store_access = StoreAccess(
             self._replicas, self._store_folder, self._store_port, is_secured=not self._access.is_open
         )

@@ -27,6 +27,7 @@ from apiserver.client import (
     load_manifests,
 )
 from apiserver.cluster.waiting import wait_for
+from apiserver.diagnosis.changes import find_alarms
 from apiserver.diagnosis.conditions import explain_staleness, list_conditions, match_condition, status_of
 from apiserver.diagnosis.progress import explain, find_unready
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
@@ -182,13 +183,14 @@ class ObjectCommands:
     async def why(self, reference: str = "", *, namespace: str | None = None) -> str:
         """Says why an object is not ready, in one line; "" if it is. Without an object: a line for each that is not ready.
 
-        Jobs that run are left out.
+        Jobs that run are left out. Without an object, the alarms of the store come first.
 
         namespace: by default all of them; for an object, "default". Raises StatusError if the object does not exist.
         """
         if not reference:
             unready = await find_unready(self._client, namespace=namespace)
-            return "\n".join(str(each) for each in unready if not each.obstacle.is_working)
+            lines = [str(each) for each in unready if not each.obstacle.is_working]
+            return "\n".join(await find_alarms(self._client) + lines)
         resource, name, where = await self.reference(reference, namespace or "default")
         return str(await explain(self._client, resource.kind, await self._client.get(resource.name, name, where)) or "")
 

@@ -35,7 +35,7 @@ from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request
 from kvcluster.client import TlsConfig
-from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster
+from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster, describe_alarms, describe_disks
 from kvcluster.configuration.settings import arguments_of
 from kvcluster.process.child import child_command
 from kvcluster.process.private_folder import PrivateFolder
@@ -47,6 +47,8 @@ READY_S = 120.0
 POLL_S = 0.05
 TEND_S = 0.5
 """Pause between two checks of the store's members."""
+ALARMS_S = 2.0
+"""Interval of the checks for alarms and full disks."""
 
 log = logging.getLogger(__name__)
 
@@ -78,6 +80,31 @@ class Child:
 
 class ProcessFailed(RuntimeError):
     """A process ended by itself; the message contains the end of its log."""
+
+
+async def _clear_old_alarm(store: ProcessCluster) -> None:
+    """Disarms a NOSPACE alarm of an earlier run or of a backup. Raises ProcessFailed if a disk is still full.
+
+    The API server cannot start without writing, and nobody else can disarm the alarm while the cluster is down.
+    """
+    rows = await store.status()
+    if full := describe_disks(rows):
+        raise ProcessFailed(f"{full[0]}; free some space, and start the cluster again")
+    if any("NOSPACE" in row.alarms for row in rows):
+        await store.faults.free_quota()
+        log.warning("the disk has space, so the store's alarm NOSPACE was disarmed")
+
+
+async def _log_alarms(store: ProcessCluster) -> None:
+    """Logs alarms and full disks, because the logs of the members are in a temporary directory."""
+    known: list[str] = []
+    while True:
+        await asyncio.sleep(ALARMS_S)
+        rows = await store.status()
+        found = describe_disks(rows) + describe_alarms(rows)
+        if found != known and any(row.id for row in rows):  # members that do not respond tell nothing
+            log.warning("%s", "; ".join(found) or "the store has no alarm any more")
+            known = found
 
 
 class SupervisedCluster:
@@ -217,7 +244,9 @@ class SupervisedCluster:
         )
         await self._store.start(ends_with_parent=True)
         self.store_urls = [member.flags["listen-client-urls"].split(",")[-1] for member in self._store.members]
+        await _clear_old_alarm(self._store)
         self._supervised.append(asyncio.create_task(self._tend(self._store)))
+        self._supervised.append(asyncio.create_task(_log_alarms(self._store)))
         return sockets
 
     async def _tend(self, store: ProcessCluster) -> None:

@@ -162,6 +162,11 @@ async def ask_server(client: Client, path: str, **query: str) -> Object:
     return {}
 
 
+async def find_alarms(client: Client) -> list[str]:
+    """A line for each alarm and each full disk of the store; empty also if the server does not tell (see `ask_server`)."""
+    return list((await ask_server(client, "/kvcluster/members")).get("alarms", ()))
+
+
 async def find_refused(client: Client, resources: Mapping[str, str], namespace: str | None) -> dict[str, StatusError]:
     """The errors for those kinds that do not exist, or that this user may not read."""
 

@@ -11,7 +11,7 @@ state       the replicated state
 """
 
 from kvcluster.apply import ops, txn_plan
-from kvcluster.apply.alarm import alarms_body, has_puts
+from kvcluster.apply.alarm import NOSPACE, alarms_body, has_puts
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.applier import Applier, check_forwarded
 from kvcluster.apply.auth import check_access, check_lease_keys, check_txn_access, encode_identity

@@ -13,7 +13,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from kvcluster.cluster import MemberStatus, ProcessCluster
+from kvcluster.cluster import MemberStatus, ProcessCluster, describe_alarms
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
 from kvcluster.terminal import new_console, say
@@ -41,7 +41,7 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
         state = Text(row.state, _STYLES.get(row.state, "red"))
         table.add_row(row.name, state, *(numbers if row.id else [""] * 4), row.url)
     wrong = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SAID]
-    wrong += [f"alarm {alarm}" for alarm in sorted({alarm for row in rows for alarm in row.alarms})]
+    wrong += describe_alarms(rows)
     return Group(table, *map(Text, wrong + (_describe(links) if links else []) + _describe_majority(rows)))
 
 

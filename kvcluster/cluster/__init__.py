@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvcluster.cluster.compactor import Compactor, build_compactor, run_compactor
     from kvcluster.cluster.in_loop import AsyncCluster
     from kvcluster.cluster.processes import BASE_PORT, OWN_FLAGS, ProcessCluster
-    from kvcluster.cluster.status import MemberStatus, client_status, cluster_status
+    from kvcluster.cluster.status import MemberStatus, client_status, cluster_status, describe_alarms, describe_disks
     from kvcluster.cluster.threaded import Cluster
     from kvcluster.raft import Snapshot
 else:
@@ -34,6 +34,6 @@ else:
         in_loop=["AsyncCluster"],
         processes=["BASE_PORT", "OWN_FLAGS", "ProcessCluster"],
         snapshots=["Snapshot"],
-        status=["MemberStatus", "client_status", "cluster_status"],
+        status=["MemberStatus", "client_status", "cluster_status", "describe_alarms", "describe_disks"],
         threaded=["Cluster"],
     )

@@ -15,6 +15,12 @@ from kvcluster.errors import KvClusterError
 
 ASK_S = 2.0
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")
+_DISK_ERROR = re.compile(r"(?:^|; )disk: ([^;]+)")
+_ADVICE = {
+    "NOSPACE": "the store rejects writes. It recovers when a full disk has space again; "
+    "otherwise compact or delete data, then run `etcdctl alarm disarm`",
+    "CORRUPT": "the store rejects reads and writes. Replace the damaged member, then run `etcdctl alarm disarm`",
+}
 
 
 class MemberStatus(NamedTuple):
@@ -39,6 +45,21 @@ class MemberStatus(NamedTuple):
     db_size_bytes: int = 0
     alarms: tuple[str, ...] = ()
     error: str = ""
+
+
+def describe_alarms(rows: Sequence[MemberStatus]) -> list[str]:
+    """Returns a line for each active alarm, with its effect and its remedy."""
+    alarms = sorted({alarm for row in rows for alarm in row.alarms})
+    return [f"alarm {alarm}: {_ADVICE.get(alarm, 'see `etcdctl alarm list`')}" for alarm in alarms]
+
+
+def describe_disks(rows: Sequence[MemberStatus]) -> list[str]:
+    """Returns a line for each member whose disk is full or cannot be written."""
+    return [
+        f"the disk of member {row.name} cannot be written: {found[1]}"
+        for row in rows
+        if (found := _DISK_ERROR.search(row.error))
+    ]
 
 
 async def cluster_status(folder: StateFolder) -> list[MemberStatus]:

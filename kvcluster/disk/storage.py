@@ -3,6 +3,7 @@
     00000007.log  00000008.log  …                  the changes in order; see frames.py and records.py
     0000000000001c20-0000000000000003.snapshot     the state at index 0x1c20, whose entry has term 3
     synced                                         how far the log was written: name and size of the newest segment
+    disk-alarm                                     empty; exists while the member's NOSPACE alarm is due to a full disk
 
 Everything recent is also in memory, where raft reads it. Changes are collected until `sync`, which appends them as one frame to
 the newest segment: one write and one fsync for all requests of a turn. A new segment begins when the newest has `segment_bytes`,
@@ -36,6 +37,7 @@ RESERVE_BYTES = 1 << 20
 """Size of a file that is given up when the disk is full, so that the member can still refuse writes, delete and compact."""
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 _RESERVE = "reserve"
+_DISK_ALARM = "disk-alarm"
 
 
 class DiskStorage:
@@ -82,6 +84,8 @@ class DiskStorage:
             self._note_synced()
         self.is_full = _RESERVE not in names and not self.try_reserve()
         """Whether the disk was full, and `try_reserve` has not succeeded since."""
+        self.has_disk_alarm = _DISK_ALARM in names
+        """What `note_disk_alarm` was last told, also before a restart."""
 
         recent = self._recent = MemoryStorage(voters, learners)
         recent.load(found.hard_state, *found.previous, found.entries, found.snapshot)
@@ -140,6 +144,15 @@ class DiskStorage:
     def has_unsaved_snapshot(self) -> bool:
         """Whether `save_snapshot` has something to do."""
         return self._unsaved is not None
+
+    def note_disk_alarm(self, is_active: bool) -> None:
+        """Records whether the member's NOSPACE alarm is due to a full disk, and not to the quota or an administrator."""
+        self.has_disk_alarm = is_active
+        with suppress(OSError):  # then it is known only until a restart
+            if is_active:
+                self._files.write(_DISK_ALARM, [])
+            else:
+                self._files.remove(_DISK_ALARM)
 
     # ---- may run on other threads ----
 

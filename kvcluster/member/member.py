@@ -29,7 +29,17 @@ from functools import partial
 from typing import Any, Final
 
 from kvcluster import pb
-from kvcluster.apply import Applied, Applier, MembershipChange, Seat, State, encode_change, encode_identity, ops
+from kvcluster.apply import (
+    NOSPACE,
+    Applied,
+    Applier,
+    MembershipChange,
+    Seat,
+    State,
+    encode_change,
+    encode_identity,
+    ops,
+)
 from kvcluster.auth import SYSTEM, Identity
 from kvcluster.errors import (
     CorruptSnapshotError,
@@ -115,6 +125,8 @@ class Member:
         """Gets the exceptions of `done` functions and chores, and of a snapshot from the leader that cannot be read."""
         self.has_disk_space = True
         """Set by the driver. False: new writes of clients must be refused."""
+        self.disk_problem = ""
+        """Set by the driver. Why nothing can be written to the log at present; "" if writing works."""
         self.now_tick = 0
         self._storage = storage
         snapshot = storage.snapshot()
@@ -242,12 +254,23 @@ class Member:
                 parsed = None if parsed is None else (who, parsed)
             self._proposals.add(op, payload, done, parsed, self.now_tick + self.config.request_timeout_ticks)
 
+    @property
+    def has_no_space_alarm(self) -> bool:
+        """Whether this member's own NOSPACE alarm is active."""
+        return (NOSPACE, self.id) in self.applier.state.alarms
+
     def raise_no_space(self) -> None:
-        """Activates this member's NOSPACE alarm, after which the whole cluster refuses writes until somebody disarms it."""
-        alarm = pb.AlarmType.Value("NOSPACE")
-        if (alarm, self.id) not in self.applier.state.alarms:
-            request = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=alarm, memberID=self.id)
-            self.propose(ops.ALARM, request.SerializeToString(), lambda applied: None, request)
+        """Activates this member's NOSPACE alarm, after which the whole cluster rejects writes until it is disarmed."""
+        if not self.has_no_space_alarm:
+            self._propose_no_space(pb.AlarmRequest.ACTIVATE, lambda applied: None)
+
+    def disarm_no_space(self, done: Callable[[Applied], object]) -> None:
+        """Disarms this member's NOSPACE alarm. Those of other members stay active."""
+        self._propose_no_space(pb.AlarmRequest.DEACTIVATE, done)
+
+    def _propose_no_space(self, action: int, done: Callable[[Applied], object]) -> None:
+        request = pb.AlarmRequest(action=action, alarm=NOSPACE, memberID=self.id)
+        self.propose(ops.ALARM, request.SerializeToString(), done, request)
 
     def read_barrier(self, done: ReadDone) -> None:
         """Calls done(None) when a read of `store` includes everything that was acknowledged before this call."""

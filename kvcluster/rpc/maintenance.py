@@ -42,6 +42,8 @@ class MaintenanceService:
             response.downgradeInfo.enabled, response.downgradeInfo.targetVersion = True, target
         if not member.leader:
             response.errors.append(str(NoLeaderError()))
+        if member.disk_problem or not member.has_disk_space:
+            response.errors.append(f"disk: {member.disk_problem or 'no space left'}")
         for kind, id in member.applier.state.alarms:
             response.errors.append(f"memberID:{id} alarm:{pb.AlarmType.Name(kind)} ")
         self._reply(call, response.SerializeToString())

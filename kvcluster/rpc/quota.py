@@ -2,7 +2,8 @@
 
 As in etcd each member checks this before a request enters the log, so requests in flight may exceed the limit slightly. Those
 that come through members with a higher limit or none activate the alarm once they are applied. The alarm stays active until an
-administrator disarms it. Costs are etcd's (server/storage/quota.go): the most that an entry may add.
+administrator disarms it, unless a full disk has raised it (server/disk_writer.py).
+Costs are etcd's (server/storage/quota.go): the most that an entry may add.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ try_sync ──▶ written and synced in the event loop, if the disk is fast
 sync ──▶ written and synced ──▶ done()
       └─ the disk is full    ──▶ again after RETRY_S; nothing is acknowledged until there is space
       └─ fsync has failed    ──▶ failed(error): nobody knows what is on the disk, so the member must stop
+
+A full disk raises the member's NOSPACE alarm. The member disarms it when there is space again, also after a restart. An alarm
+that the quota or an administrator has raised stays active, as in etcd.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from queue import SimpleQueue
 from threading import Thread
 
 from kvcluster.disk import DiskStorage
-from kvcluster.member import Member
+from kvcluster.member import Applied, Member
 from kvcluster.timing.durations import DISK_LIMITS_S, Durations
 
 log = logging.getLogger(__name__)
@@ -32,8 +35,6 @@ class DiskWriter:
     """failed: called with the error after which the log cannot be written any more."""
 
     def __init__(self, storage: DiskStorage, member: Member, failed: Callable[[Exception], object]) -> None:
-        self.problem = ""
-        """Why nothing can be written at present; "" if writing works."""
         self.fast_s, self.retry_s = FAST_S, RETRY_S
         self.sync_times = Durations(DISK_LIMITS_S)
         self.snapshot_times = Durations(DISK_LIMITS_S)
@@ -45,6 +46,7 @@ class DiskWriter:
         self._thread = Thread(target=self._work, name="disk writer", daemon=True)  # an executor takes twice as long
         self._thread.start()
         self._is_stopped = False
+        self._is_disarming = False
         self._saving: asyncio.Future[float] | None = None
         self._recent_s: deque[float] = deque(maxlen=RECENT)
 
@@ -76,19 +78,21 @@ class DiskWriter:
 
     def _finish(self, done: Callable[[], object], error: OSError | None) -> None:
         if error is None:
-            self.problem = ""
+            self._member.disk_problem = ""
             if self._storage.is_full and self._member.has_disk_space:
                 log.error("the disk is full: writes are refused until there is space")
                 self._member.has_disk_space = False
+                if not self._member.has_no_space_alarm:
+                    self._storage.note_disk_alarm(True)
                 self._member.raise_no_space()
                 self._loop.call_later(self.retry_s, self.look_for_space)
             done()
         elif self._storage.has_failed:
             self._failed(OSError(f"the log cannot be written any more: {error}"))
         else:
-            if not self.problem:
+            if not self._member.disk_problem:
                 log.error("the log cannot be written, so nothing is acknowledged: %s", error)
-            self.problem = str(error)
+            self._member.disk_problem = str(error)
             self._loop.call_later(self.retry_s, self.sync, done)
 
     def look_for_space(self) -> None:
@@ -98,12 +102,27 @@ class DiskWriter:
 
         def finish(looking: asyncio.Future[bool]) -> None:
             if looking.result():
-                log.warning("the disk has space again; the NOSPACE alarm must be disarmed (etcdctl alarm disarm)")
+                log.warning("the disk has space again")
                 self._member.has_disk_space = True
             else:
                 self._loop.call_later(self.retry_s, self.look_for_space)
 
         self._loop.run_in_executor(None, self._storage.try_reserve).add_done_callback(finish)
+
+    def disarm_if_recovered(self) -> None:
+        """Disarms the alarm of a disk that is no longer full. A proposal that fails is retried by the next call."""
+        if self._storage.has_disk_alarm and self._has_space and self._member.leader and not self._is_disarming:
+            self._is_disarming = True
+            self._member.disarm_no_space(self._disarmed)
+
+    def _disarmed(self, applied: Applied) -> None:
+        self._is_disarming = False
+        if applied.error is None and self._has_space:  # otherwise the disk is full again, and so the alarm will return
+            self._storage.note_disk_alarm(False)
+
+    @property
+    def _has_space(self) -> bool:
+        return self._member.has_disk_space and not self._storage.is_full
 
     def save_snapshot(self) -> None:
         """Writes the newest snapshot to its file, unless it is there already. The log can be written at the same time."""

@@ -27,6 +27,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
+from kvcluster import pb
 from kvcluster.disk import DiskStorage
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
 from kvcluster.member import Member, PeerMessage
@@ -84,6 +85,7 @@ class Driver:
         self._durable: Ready | None = None
         """That Ready, from when it is durable until the next turn."""
         self._known_leader = 0
+        self._known_alarms: set[tuple[int, int]] = set()
         self._is_scheduled = False
         self.is_paused = False
         """Changed by `pause` and `resume`."""
@@ -207,9 +209,20 @@ class Driver:
         self._next_tick = max(self._next_tick + self.tick_s, now)  # ticks that the event loop has missed are skipped
         self._timer = self.loop.call_at(self._next_tick, self._tick)
         self.member.tick(1 if self.lease_ticks is None else self.lease_ticks())
+        self._log_alarms()
         for on_tick in self.on_tick:
             on_tick()
         self.wake()
+
+    def _log_alarms(self) -> None:
+        alarms = self.member.applier.state.alarms.keys()
+        if alarms == self._known_alarms:
+            return
+        for alarm in sorted(alarms ^ self._known_alarms):
+            kind, member_id = alarm
+            change = "raised" if alarm in alarms else "disarmed"
+            log.warning("alarm %s of member %x was %s", pb.AlarmType.Name(kind), member_id, change)
+        self._known_alarms = set(alarms)
 
     def _turn(self) -> None:
         if self.is_paused:
@@ -266,6 +279,8 @@ class Driver:
     def _do_background(self) -> None:
         """Does work that no client waits for, after the responses of the turn are written."""
         member = self.member
+        if self.disk is not None:
+            self.disk.disarm_if_recovered()
         if member.background() or (not self._is_syncing and member.has_ready()):
             self.wake()
         self._shrinking.observe(member.store.size_bytes)

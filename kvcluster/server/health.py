@@ -61,9 +61,8 @@ class HealthChecks:
             name = pb.AlarmType.Name(kind)
             if name not in excluded:
                 return _health_answer(f"ALARM {name}")
-        disk = self._driver.disk
-        if disk is not None and disk.problem:
-            return _health_answer(f"DISK {disk.problem}")
+        if problem := self._driver.member.disk_problem:
+            return _health_answer(f"DISK {problem}")
         error = None if serializable else await self._read()
         if error is None:
             return _health_answer("")

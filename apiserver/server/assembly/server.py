@@ -257,12 +257,13 @@ class ApiServer:
                 log.warning("the serving certificate was not read again: %s", why)
 
     async def _is_store_up(self) -> bool:
+        """Whether the store serves reads and writes. With an alarm or a full disk, it still serves reads."""
         try:
             async with asyncio.timeout(STORE_CHECK_S):
                 await self._kv.get(b"/registry/health")
+                return not (await self._kv.status()).errors
         except (KvClusterError, OSError, TimeoutError):
             return False
-        return True
 
     def in_process_transport(
         self, user: User = LOOPBACK_USER, *, shares_objects: bool = False, running: asyncio.Event | None = None

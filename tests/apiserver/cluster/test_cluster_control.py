@@ -115,6 +115,18 @@ async def test_only_an_administrator_may_break_the_cluster(tmp_path: Path):
                     assert answer.status == status
 
 
+async def test_a_cluster_whose_store_has_an_alarm_is_not_ready():
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        client = cluster.client()
+        await cluster.store.faults.fill_quota()
+        assert (await cluster.objects.why()).startswith("alarm NOSPACE: the store rejects writes")
+        assert (await client.transport.request("GET", "/readyz")).status == 500
+        assert (await client.transport.request("GET", "/livez")).status == 200
+        await cluster.store.faults.free_quota()
+        assert await cluster.objects.why() == ""
+        assert (await client.transport.request("GET", "/readyz")).status == 200
+
+
 async def test_the_members_of_another_store_are_shown():
     async with kvcluster.AsyncCluster(members=3) as store:
         urls = [await store.listen(member) for member in range(3)]

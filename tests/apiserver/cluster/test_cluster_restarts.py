@@ -199,6 +199,24 @@ async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, w
         assert (await cluster.client().get("namespaces", "kept"))["metadata"]["name"] == "kept"
 
 
+async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: Path, warnings: Warnings, monkeypatch):
+    monkeypatch.setattr(processes, "ALARMS_S", 0.1)
+    options = {
+        "nodes": 0,
+        "replicas": 1,
+        "port": 0,
+        "store_folder": tmp_path,
+        "controllers": (),
+        "scheduler_args": None,
+    }
+    async with SupervisedCluster(**options, data_dir=tmp_path / "data") as cluster:
+        await cluster.store.faults.fill_quota()
+        assert (await warnings.next()).startswith("alarm NOSPACE: the store rejects writes")
+    async with SupervisedCluster(**options, data_dir=tmp_path / "data") as cluster:
+        assert "NOSPACE was disarmed" in await warnings.next()
+        await cluster.client().create("namespaces", {"metadata": {"name": "new"}})
+
+
 async def test_the_cluster_fails_if_its_store_loses_all_data(tmp_path: Path):
     async with SupervisedCluster(nodes=0, replicas=1, port=0, store_folder=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)

@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 from aiohttp import ClientSession
 
-from kvcluster import pb
+from kvcluster.client import Alarm
 from kvcluster.disk import DiskStorage, FolderFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import NoSpaceError, StoppedError
-from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord, ops
+from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord
 from kvcluster.raft import Entry, EntryType, Message, MessageType
 from kvcluster.server import ClientListener, Driver
 
@@ -131,16 +131,50 @@ async def test_full_disk_rejects_writes_until_there_is_space(disk: Disk, caplog:
             await client.put(b"b", b"v")
         assert "writes are refused until there is space" in caplog.text
         assert (await client.delete(b"a")).deleted == 1
+        assert (await client.status()).errors == ["disk: no space left", "memberID:1 alarm:NOSPACE "]
+        await driver.until(lambda: "alarm NOSPACE of member 1 was raised" in caplog.text)
+        disk.free_bytes = 1 << 30
+        await driver.until(lambda: "alarm NOSPACE of member 1 was disarmed" in caplog.text)
+        await client.put(b"b", b"v")
+
+
+async def fill(disk: Disk, driver: Driver, client: EmbeddedClient) -> None:
+    """Fills the disk, and waits for the alarm."""
+    disk.free_bytes = 0
+    await client.delete(b"a")
+    await driver.until(lambda: driver.member.has_no_space_alarm and not driver.member.has_disk_space)
+
+
+async def pass_ticks(driver: Driver) -> None:
+    """Waits long enough for the member to disarm an alarm."""
+    end_tick = driver.member.now_tick + 5
+    await driver.until(lambda: driver.member.now_tick >= end_tick)
+
+
+async def test_alarm_of_a_full_disk_is_disarmed_after_a_restart_with_space(disk: Disk):
+    async with running(disk) as (driver, client):
+        await fill(disk, driver, client)
+    async with running(disk) as (driver, client):
+        await pass_ticks(driver)
+        assert await client.alarms(), "disarmed, although the disk is still full"
+    disk.free_bytes = 1 << 30
+    async with running(disk) as (driver, client):
+        await driver.until(lambda: not driver.member.has_no_space_alarm)
+        await client.put(b"b", b"v")
+        await client.arm(Alarm(1, "NOSPACE"))
+    async with running(disk) as (driver, client):
+        await pass_ticks(driver)
+        assert await client.alarms(), "a later alarm was taken for that of the disk"
+
+
+async def test_alarm_with_another_cause_outlasts_a_full_disk(disk: Disk):
+    async with running(disk, retry_s=0.01) as (driver, client):
+        await client.arm(Alarm(1, "NOSPACE"))
+        await fill(disk, driver, client)
         disk.free_bytes = 1 << 30
         await driver.until(lambda: driver.member.has_disk_space)
-        alarm = pb.AlarmRequest(
-            action=pb.AlarmRequest.DEACTIVATE, memberID=driver.member.id, alarm=pb.AlarmType.Value("NOSPACE")
-        )
-        done = asyncio.Event()
-        driver.member.propose(ops.ALARM, alarm.SerializeToString(), lambda applied: done.set())
-        driver.wake()
-        await done.wait()
-        await client.put(b"b", b"v")
+        await pass_ticks(driver)
+        assert await client.alarms() == [Alarm(1, "NOSPACE")]
 
 
 async def test_stopped_member_does_not_look_for_disk_space(disk: Disk):
@@ -159,8 +193,9 @@ async def test_write_waits_until_the_disk_has_space_for_it(disk: Disk):
         url = await listener.start()
         disk.free_bytes = -(1 << 20)  # even the reserved space is not enough
         putting = asyncio.ensure_future(client.put(b"k", b"v"))
-        await driver.until(lambda: bool(driver.disk.problem))
+        await driver.until(lambda: bool(driver.member.disk_problem))
         assert not putting.done() and (await client.get(b"k", serializable=True)).kv is None
+        assert (await client.status()).errors == ["disk: [Errno 28] No space left on device"]
         async with ClientSession() as session, session.get(f"{url}/health") as response:
             assert await response.json(content_type=None) == {
                 "health": "false",

@@ -57,8 +57,7 @@ async def store_unreachable(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     yield
     await cluster.store.start_member(0)
     await cluster.store.wait_leader()
-    # The server retries calls to the store in real time. Its timers are due before this one, however slow the host is.
-    await asyncio.sleep(max(object_store.MAX_PAUSE_S, store_watch.RETRY_S))
+    await let_the_server_retry()
 
 
 @asynccontextmanager
@@ -66,6 +65,12 @@ async def store_paused(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     await cluster.store.faults.pause(0)
     yield
     await cluster.store.faults.resume(0)
+    await let_the_server_retry()
+
+
+async def let_the_server_retry() -> None:
+    """The server's timers for the store run in real time. They are due before this one, however slow the host is."""
+    await asyncio.sleep(max(object_store.MAX_PAUSE_S, store_watch.RETRY_S))
 
 
 OUTAGES: dict[str, Outage] = {

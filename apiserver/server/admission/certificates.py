@@ -15,15 +15,12 @@ from __future__ import annotations
 from base64 import b64decode
 from binascii import Error as Base64Error
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import Any
 
 from apiserver.errors import invalid
 from apiserver.objects.meta import Object, forbidden, format_time
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
 from apiserver.server.auth import MASTERS, AuthorizationRequest, User
-
-if TYPE_CHECKING:
-    from kvcluster.security.pki import Request
 
 GROUP = "certificates.k8s.io"
 REQUESTS = f"certificatesigningrequests.{GROUP}"
@@ -112,8 +109,8 @@ async def _check_subject(attributes: Attributes) -> None:
         raise refuse(attributes, f"use of {API_SERVER_CLIENT} signer with {MASTERS} group is not allowed")
 
 
-def parse_signing_request(attributes: Attributes) -> Request:
-    """Parses the PKCS #10 request in a CertificateSigningRequest. Raises Forbidden if it is not valid."""
+def parse_signing_request(attributes: Attributes) -> Any:
+    """Returns the `pki.Request` in a CertificateSigningRequest. Raises Forbidden if it is not valid."""
     from kvcluster.security.pki import PkiError, parse_request  # here, because it loads cryptography
 
     try:

@@ -109,7 +109,6 @@ class ClusterAddresses:
             },
             "spec": {
                 "parentRef": {
-                    "group": "",
                     "resource": "services",
                     "namespace": metadata.get("namespace", ""),
                     "name": metadata.get("name", ""),

@@ -94,7 +94,7 @@ async def test_an_ip_address_object_refers_to_its_service(servers):
         "ipaddress.kubernetes.io/ip-family": "IPv4",
         "ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io",
     }
-    assert found["spec"]["parentRef"] == {"group": "", "resource": "services", "namespace": "default", "name": "s"}
+    assert found["spec"]["parentRef"] == {"resource": "services", "namespace": "default", "name": "s"}
     await client.delete("services", "s", "default")
     assert "10.96.0.9" not in await addresses(client)
 

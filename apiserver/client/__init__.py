@@ -5,6 +5,7 @@
     discovery       lists the resources that a server has
     kubeconfig      reads a kubeconfig file
     manifests       reads YAML and JSON files with objects; kustomize: builds kustomizations
+    models          converts the models of other Python clients to plain objects
     objects         keys, controllers and conditions of objects
     reflector       lists and watches one resource, and recovers from errors
     informer        an indexed copy of a resource, with handlers for changes
@@ -25,6 +26,7 @@ from apiserver.client.informer import Informer, InformerFactory, Store
 from apiserver.client.kustomize import find_parts, is_kustomization
 from apiserver.client.leader_election import LeaderElector
 from apiserver.client.manifests import MANIFEST_SUFFIXES, STDIN, ManifestError, Manifests, load_manifests, read_manifest
+from apiserver.client.models import Model, is_model
 from apiserver.client.objects import controller_of, is_deleting, is_finished, is_mirror, is_ready, key_of, split_key
 from apiserver.client.reflector import Reflector
 from apiserver.client.resources import ResourceLike, ResourceName, path_of, resource_name
@@ -45,9 +47,9 @@ else:  # this module imports aiohttp, which takes longer than everything else
 __all__ = [
     "INITIAL_EVENTS_END", "MANIFEST_SUFFIXES", "MIRROR", "STDIN", "Answer", "Client", "controller_of", "discover",
     "Discovery", "EventRecorder", "find_condition", "find_parts", "HttpTransport", "Informer", "InformerFactory",
-    "is_deleting", "is_finished", "is_kustomization", "is_mirror", "is_ready", "key_of", "Kubeconfig",
+    "is_deleting", "is_finished", "is_kustomization", "is_mirror", "is_model", "is_ready", "key_of", "Kubeconfig",
     "KubeconfigError", "LeaderElector", "LineStream", "load_kubeconfig", "load_manifests", "LoopClock", "ManifestError",
-    "Manifests", "Object", "Objects", "path_of", "QueueClosedError", "read_manifest",
+    "Manifests", "Model", "Object", "Objects", "path_of", "QueueClosedError", "read_manifest",
     "reference_to", "Reflector", "resource_name", "ResourceLike", "ResourceName", "ServedResource",
     "ServerUnreachableError", "split_key", "Store", "TimerClock", "TimerHandle", "Transport", "WatchEvent",
     "WatchStream", "WorkQueue",

@@ -1,7 +1,7 @@
 """Reads and writes objects of an API server.
 
-The client works with any Kubernetes API server, over any `Transport`. Objects are plain dicts, as decoded from JSON. Every method
-raises
+The client works with any Kubernetes API server, over any `Transport`. Objects are plain dicts, as decoded from JSON. Methods
+that write also accept the models of other clients (see `models`). Every method raises
 
     StatusError             the server refused the request, or a watch sent an ERROR event; `reason` says why
     ServerUnreachableError  there was no response
@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from apiserver.client.models import Model, as_object, encode_model
 from apiserver.client.resources import ResourceLike, path_of
 from apiserver.client.timing import LoopClock, TimerClock
 from apiserver.client.transport import Answer, LineStream, Pairs, Transport
@@ -262,27 +263,32 @@ class Client:
     async def create(
         self,
         resource: Named,
-        obj: Object,
+        obj: Object | Model,
         namespace: str | None = None,
         *,
         dry_run: bool = False,
         field_manager: str = "",
     ) -> Object:
         """Returns the stored object. namespace: by default the object's own. Raises StatusError AlreadyExists, Invalid, …"""
+        obj = as_object(obj)
         query = _pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
         return await self._call("POST", path_of(resource, namespace or _namespace(obj)), query, obj)
 
-    async def update(self, resource: Named, obj: Object, *, dry_run: bool = False, field_manager: str = "") -> Object:
+    async def update(
+        self, resource: Named, obj: Object | Model, *, dry_run: bool = False, field_manager: str = ""
+    ) -> Object:
         """Replaces the whole object (PUT). Raises StatusError Conflict if its resourceVersion is not the stored one."""
+        obj = as_object(obj)
         query = _pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj)), query, obj)
 
-    async def update_status(self, resource: Named, obj: Object) -> Object:
+    async def update_status(self, resource: Named, obj: Object | Model) -> Object:
         """Replaces the status only (PUT of /status). Raises StatusError Conflict as `update` does."""
         return await self.update_subresource(resource, obj, "status")
 
-    async def update_subresource(self, resource: Named, obj: Object, subresource: str) -> Object:
+    async def update_subresource(self, resource: Named, obj: Object | Model, subresource: str) -> Object:
         """PUT of a subresource that is an object: "scale" or "status". obj: has the name of the object that it belongs to."""
+        obj = as_object(obj)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj), subresource), (), obj)
 
     async def patch(
@@ -313,7 +319,7 @@ class Client:
     async def apply(
         self,
         resource: Named,
-        obj: Object,
+        obj: Object | Model,
         *,
         field_manager: str,
         force: bool = False,
@@ -324,6 +330,7 @@ class Client:
 
         Raises StatusError Conflict if another manager owns one of the fields, unless `force` is set.
         """
+        obj = as_object(obj)
         metadata = {k: v for k, v in obj["metadata"].items() if k != "managedFields"}
         return await self.patch(
             resource,
@@ -475,7 +482,7 @@ class Client:
         return stream
 
     async def _call(self, method: str, path: str, query: Pairs = (), body: Any = None, headers: Pairs = ()) -> Object:
-        payload = b"" if body is None else orjson.dumps(body)
+        payload = b"" if body is None else orjson.dumps(body, encode_model, orjson.OPT_PASSTHROUGH_DATACLASS)
         sent = [*self._headers, *(headers or (_JSON if payload else ()))]
         for attempt in range(MAX_THROTTLED_RETRIES + 1):
             answer = await self.transport.request(method, path, query=query, headers=sent, body=payload)

@@ -8,13 +8,17 @@ from typing import Any
 
 from apiserver.client.client import Object
 from apiserver.client.kustomize import KustomizeError, build_kustomization, is_kustomization
+from apiserver.client.models import Model, as_object, is_model, to_plain
 from apiserver.objects.meta import load_documents
 from kvcluster.process.user_files import read_file
 
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
 STDIN = Path("-")
-Manifests = str | Path | Mapping[str, Any] | Iterable[str | Path | Mapping[str, Any]]
-"""A file, a folder, "-" for standard input, YAML or JSON text (recognized by a line break or "{"), an object, or several."""
+Manifests = str | Path | Mapping[str, Any] | Model | Iterable[str | Path | Mapping[str, Any] | Model]
+"""A file, a folder, "-" for standard input, YAML or JSON text (recognized by a line break or "{"), an object, or several.
+
+An object is a dict, or a model of the client kubernetes, kubernetes_asyncio, lightkube, kr8s or pykube.
+"""
 
 
 class ManifestError(ValueError):
@@ -39,11 +43,16 @@ def _read(source: Manifests) -> Iterator[Object | ManifestError]:
         is_plain = path.is_dir() and not is_kustomization(path)
         for file in _files(path) if is_plain else [path]:
             yield from read_manifest(file)
-    elif isinstance(source, Mapping):
-        yield from _check([source], "the manifest")
+    elif isinstance(source, Mapping) or is_model(source) or not isinstance(source, Iterable):
+        yield from _check([_convert(source)], "the manifest")
     else:
         for number, each in enumerate(source, 1):
-            yield from _read(each) if isinstance(each, str | Path) else _check([each], "the manifest", number)
+            yield from _read(each) if isinstance(each, str | Path) else _check([_convert(each)], "the manifest", number)
+
+
+def _convert(value: Any) -> Any:
+    """Replaces a model, or the models in a dict, by plain objects."""
+    return as_object(value) if is_model(value) else to_plain(value)
 
 
 def _files(folder: Path) -> list[Path]:

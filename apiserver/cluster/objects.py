@@ -38,6 +38,10 @@ WAIT_S = 30.0
 Until = str | Callable[[Object], object]
 DERIVED = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
 """Metadata that the server sets. `dump` leaves it out, so that its result can be applied again."""
+PREREQUISITES = (
+    "CustomResourceDefinition", "Namespace", "PriorityClass", "RuntimeClass", "ServiceAccount", "ServiceCIDR",
+)  # fmt: skip
+"""Kinds that must exist before the objects that name them can be created. `dump` puts them first."""
 
 
 class Reference(NamedTuple):
@@ -213,7 +217,7 @@ class ObjectCommands:
                 if {"list", "create"} <= found.verbs and found.name.plural not in ("nodes", "events", "leases")
             ]  # fmt: skip
         objects = []
-        for found in chosen:
+        for found in sorted(chosen, key=lambda each: each.kind not in PREREQUISITES):
             items, _ = await self._client.list_all(found.name, namespace if found.namespaced else None)
             objects += [
                 {"apiVersion": found.api_version, "kind": found.kind, **_without_derived(item)} for item in items

@@ -18,14 +18,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from apiserver.client import ManifestError, Object, Objects, load_manifests
+from apiserver.client import ManifestError, Model, Object, Objects, is_model, load_manifests
 from apiserver.nodes.simulated.device_presets import PRESETS, RESOURCE_V1
 
 KINDS = {"DeviceClass": RESOURCE_V1, "ResourceSlice": RESOURCE_V1, "Node": "v1"}
 """The possible kinds with their apiVersion."""
 SHARED = ("allNodes", "nodeSelector", "perDeviceNodeSelection")
 """Fields of a ResourceSlice that is not for one node."""
-Devices = str | Path | Mapping[str, Any] | Sequence[Any]
+Devices = str | Path | Mapping[str, Any] | Model | Sequence[Any]
 """The name of a preset, a file, YAML text, an object, or several of these."""
 HOSTNAME = "kubernetes.io/hostname"
 """Each node keeps its own."""
@@ -41,7 +41,8 @@ class DeviceSource:
         self._presets = []
         self._objects: Objects = []
         self._first = ""
-        for each in [devices] if isinstance(devices, str | Path | Mapping) else devices:
+        is_one = isinstance(devices, str | Path | Mapping) or is_model(devices)
+        for each in devices if isinstance(devices, Iterable) and not is_one else [devices]:
             if isinstance(each, str) and each in PRESETS:
                 self._presets.append(PRESETS[each])
             else:

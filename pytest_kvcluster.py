@@ -272,6 +272,8 @@ def pytest_runtest_makereport(
     if details and call.excinfo is not None and not item.config.getoption("fulltrace", False):
         _hide_frames(call.excinfo.value)
     report = yield
+    if details and report.when == "teardown":
+        del item.stash[DETAILS]  # pytest keeps all items, which would keep their clusters in memory
     if details and report.when == "call" and report.failed and call.excinfo is not None:
         from kvcluster.terminal import clean
 

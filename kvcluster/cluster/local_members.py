@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.errors import WrongLoopError
 from kvcluster.member import Member, MemberConfig
+from kvcluster.mvcc import trim_wire_cache
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
 from kvcluster.rpc import RpcServices
@@ -220,4 +221,5 @@ class LocalMembers:
         self.network.leave(member.config.id)
         driver.stop()
         await member.ports.close()
+        trim_wire_cache()
         return driver.member

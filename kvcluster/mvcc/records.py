@@ -210,7 +210,14 @@ def _keep(owner: KeyValue | Event, size_bytes: int) -> None:
     global _kept_bytes
     _kept.append((owner, size_bytes))
     _kept_bytes += size_bytes
-    while _kept_bytes > KEPT_BYTES and len(_kept) > 1:
+    if _kept_bytes > KEPT_BYTES:
+        trim_wire_cache(KEPT_BYTES)
+
+
+def trim_wire_cache(max_bytes: int = 0) -> None:
+    """Drops the oldest cached bytes, but never the newest. The cache keeps records alive, also those of discarded stores."""
+    global _kept_bytes
+    while _kept_bytes > max_bytes and len(_kept) > 1:
         oldest, size_bytes = _kept.popleft()
         _kept_bytes -= size_bytes
         oldest.forget_wires()

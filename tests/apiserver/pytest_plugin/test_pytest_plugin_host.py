@@ -109,6 +109,22 @@ def test_modules(kube):
     assert "1 passed" in report, report
 
 
+def test_a_replaced_cluster_is_freed(project: Path):
+    suite = """
+import gc, pytest
+
+@pytest.mark.parametrize("_", [pytest.param(seed, marks=pytest.mark.etcd(seed=seed)) for seed in range(10)])
+def test_start(etcd, _):
+    pass
+
+def test_memory():
+    gc.collect()
+    assert sum(type(each).__name__ == "AsyncCluster" for each in gc.get_objects()) <= 4
+"""
+    report = run_pytest(project, suite)
+    assert "11 passed" in report, report
+
+
 def measure_growth(project: Path, measure: str, count: int) -> int:
     """Runs so many tests. Returns what each of the second half has added. measure: a function of host_process.py."""
     suite = f"""{WEB}

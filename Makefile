@@ -89,7 +89,7 @@ bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, a
 
 bench-scale: $(TEST_STAMP)  ## Measure 5,000 nodes, 50,000 pods, requests and tests, beside an older commit (BEFORE=ef363ddd)
 	@$(BIN)/python tools/programs kube-apiserver kube-controller-manager kube-scheduler || true  # some rows need them
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.targets $(or $(BEFORE),ef363ddd)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.scale_report $(or $(BEFORE),ef363ddd)
 
 bench-tests: $(TEST_STAMP)  ## Measure what a test pays for a cluster: start, reset, a pod
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.testing

@@ -27,7 +27,6 @@ from benchmarks.pairs import write
 from kvcluster import AsyncCluster
 
 TASKS, OPERATIONS, KEYS, ROUNDS, TURNS = 100, 500, 1000, 3, 3
-TARGET_PER_S, TARGET_READY_MS, TARGET_IMPORT_MS = 100_000, 50.0, 60.0
 LOOPS: tuple[tuple[str, Callable[[], asyncio.AbstractEventLoop]], ...] = (
     ("uvloop", uvloop.new_event_loop),
     ("asyncio", asyncio.new_event_loop),
@@ -103,18 +102,11 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
     for name, _ in LOOPS:
         found = summary[name]
         for title, figure in (("puts", "put_per_s"), ("gets", "get_per_s")):
-            verdict = "✓" if found[figure] >= TARGET_PER_S else "✗"
-            rows.append(
-                f"| embedded, one member, 100 tasks on {name}: {title} | {found[figure]:,.0f}/s | | | ≥ 100,000/s {verdict} |"
-            )
+            rows.append(f"| embedded, one member, 100 tasks on {name}: {title} | {found[figure]:,.0f}/s | | |")
     ready = summary["uvloop"]["three_ready_ms"]
-    rows.append(
-        f"| embedded, three members ready | {ready:.1f} ms | | | ≤ 50 ms {'✓' if ready <= TARGET_READY_MS else '✗'} |"
-    )
+    rows.append(f"| embedded, three members ready | {ready:.1f} ms | | |")
     import_ms = summary["import_ms"]
-    rows.append(
-        f"| `import kvcluster` | {import_ms:.1f} ms | | | ≤ 60 ms {'✓' if import_ms <= TARGET_IMPORT_MS else '✗'} |"
-    )
+    rows.append(f"| `import kvcluster` | {import_ms:.1f} ms | | |")
     return rows
 
 

@@ -32,7 +32,6 @@ WORKS = {
     "txn": "txn create with etcd's Go client, 1 member",
 }
 NAMES = tuple(f"go_{work}" for work in WORKS)
-TARGET = 2.0
 
 
 def build(folder: Path) -> Path:
@@ -65,7 +64,7 @@ def main(pairs: int = 3, python: str = sys.executable) -> None:
         for work, title in WORKS.items():
             measure = partial(_measure, program, work)
             ours = partial(kvcluster_server, python=python)
-            run_pairs(f"go_{work}", title, measure, pairs, ours, etcd_server, target=TARGET)
+            run_pairs(f"go_{work}", title, measure, pairs, ours, etcd_server)
 
 
 if __name__ == "__main__":

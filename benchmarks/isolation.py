@@ -21,8 +21,6 @@ from kvcluster import pb
 from kvcluster.load import run_plan
 from kvcluster.wire import ClientConnection
 
-TARGET = 1.2
-
 
 class StalledWatcher:
     """A client that watches a prefix and never reads from its socket."""
@@ -72,14 +70,13 @@ def main(pairs: int = 5) -> dict[str, Any]:
         "title": "p99 delivery beside a watcher that never reads, at 400 puts/s",
         "python": platform.python_version(),
         "ratio": statistics.median(stalled[0] / alone[0] for stalled, alone in rows),
-        "target": TARGET,
         "p99_ms": [round(statistics.median(row[n][0] for row in rows), 3) for n in (0, 1)],
         "rss_mb": [round(statistics.median(row[n][1] for row in rows)) for n in (0, 1)],
     }
     write("isolation", summary)
     with_mb, without_mb = summary["rss_mb"]
     print(
-        f"p99 with a stalled watcher, compared with the p99 without: {summary['ratio']:.2f} (target: at most {TARGET}); "
+        f"p99 with a stalled watcher, compared with the p99 without: {summary['ratio']:.2f}; "
         f"memory {with_mb} MB and {without_mb} MB"
     )
     return summary

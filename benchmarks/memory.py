@@ -41,7 +41,7 @@ async def _keys(server: Server) -> float:
     return server.rss_mb()
 
 
-def _measure(name: str, title: str, measure: Any, target: float) -> dict[str, Any]:
+def _measure(name: str, title: str, measure: Any) -> dict[str, Any]:
     megabytes = []
     for opener in (kvcluster_server, etcd_server):
         with opener() as server:
@@ -49,20 +49,17 @@ def _measure(name: str, title: str, measure: Any, target: float) -> dict[str, An
     ours, etcd = megabytes
     summary = {
         "work": name, "title": title, "unit": "MB resident", "python": platform.python_version(),
-        "ours": round(ours), "etcd": round(etcd), "ratio": ours / etcd, "target": target,
+        "ours": round(ours), "etcd": round(etcd), "ratio": ours / etcd,
     }  # fmt: skip
     write(name, summary)
-    print(
-        f"{title}: ours {ours:,.0f} MB, etcd {etcd:,.0f} MB, ratio {ours / etcd:.2f} (target: at most {target})",
-        flush=True,
-    )
+    print(f"{title}: ours {ours:,.0f} MB, etcd {etcd:,.0f} MB, ratio {ours / etcd:.2f}", flush=True)
     return summary
 
 
 def main() -> list[dict[str, Any]]:
     return [
-        _measure("memory_churn", "memory after 200,000 puts on 1,000 keys, compacted", _churn, 0.7),
-        _measure("memory_keys", "memory with 1,000,000 keys of 256 bytes", _keys, 1.5),
+        _measure("memory_churn", "memory after 200,000 puts on 1,000 keys, compacted", _churn),
+        _measure("memory_keys", "memory with 1,000,000 keys of 256 bytes", _keys),
     ]
 
 

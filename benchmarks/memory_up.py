@@ -33,7 +33,6 @@ NAMESPACE = "default"
 COMPACTION_S = 15.0
 """Long enough for all deletions, so that the whole history has to be freed at once."""
 COUNTS = {"pods": 8_000, "events": 50_000, "deleted": 10_000}
-TARGETS = {"pods": 300.0, "events": 1.5, "deleted": 100.0}
 UNITS = {"pods": "MB", "events": "kB each", "deleted": "MB"}
 
 
@@ -130,10 +129,10 @@ def main(name: str = "", count: str = "") -> None:
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         found = runner.run(MEASURES[name](size))
     unit = UNITS[name]
-    print(f"{size:,} {name}: {found:,.1f} {unit} (target for {COUNTS[name]:,}: {TARGETS[name]:g})", flush=True)
+    print(f"{size:,} {name}: {found:,.1f} {unit}", flush=True)
     if not count:
         summary = {"work": f"memory_{name}", "count": size, "unit": unit, "ours": round(found, 1)}
-        write(f"memory_{name}", {**summary, "target": TARGETS[name], "python": platform.python_version()})
+        write(f"memory_{name}", {**summary, "python": platform.python_version()})
 
 
 if __name__ == "__main__":

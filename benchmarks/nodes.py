@@ -1,6 +1,6 @@
 """Measures how fast pods start on real nodes, and what they cost in addition to their programs: `python -m benchmarks.nodes`
 
-Prints a table with these rows, each with its target:
+Prints a table with these rows:
 
     first answer of a new cluster       from the start of the cluster until one of three replicas answers HTTP
     50 pods are ready                   from the creation of a Deployment with 50 replicas until all are ready
@@ -125,8 +125,8 @@ async def _measure_service(cluster: AsyncLocalCluster) -> float:
     return 1 - median(through / direct for direct, through in zip(speeds[::2], speeds[1::2], strict=True))
 
 
-def _print_row(work: str, measured: str, target: str) -> None:
-    print(f"| {work:34} | {measured:>8} | {target:>7} |")
+def _print_row(work: str, measured: str) -> None:
+    print(f"| {work:34} | {measured:>8} |")
 
 
 async def main() -> None:
@@ -134,26 +134,26 @@ async def main() -> None:
         pass  # loads the modules
     async with AsyncLocalCluster(nodes=0):
         without_nodes = await _measure_idle()
-    _print_row("real nodes", "measured", "target")
-    _print_row("-" * 34, "-" * 8, "-" * 7)
+    _print_row("real nodes", "measured")
+    _print_row("-" * 34, "-" * 8)
     started = time.perf_counter()
     async with AsyncLocalCluster(nodes=3, runtime="process") as cluster:
         client = cluster.client()
         await client.create(DEPLOYMENTS, _deployment("few", 3))
         await _wait_ready(client, 1)
-        _print_row("first answer of a new cluster", f"{time.perf_counter() - started:.2f} s", "≤ 2 s")
+        _print_row("first answer of a new cluster", f"{time.perf_counter() - started:.2f} s")
         await _wait_ready(client, 3)
         before_kb, started = _kernel_kb(), time.perf_counter()
         await client.create(DEPLOYMENTS, _deployment("many", MANY))
         await _wait_ready(client, 3 + MANY)
-        _print_row(f"{MANY} pods are ready", f"{time.perf_counter() - started:.1f} s", "≤ 10 s")
+        _print_row(f"{MANY} pods are ready", f"{time.perf_counter() - started:.1f} s")
         each_mb = (_kernel_kb() - before_kb) / MANY / 1024
-        _print_row("memory per pod, beside its program", f"{each_mb:.1f} MB", "≤ 3 MB")
+        _print_row("memory per pod, beside its program", f"{each_mb:.1f} MB")
         idle = await _measure_idle()
-        _print_row(f"idle kubelets with {MANY} pods", f"{idle - without_nodes:.1%}", "≤ 1 %")
-        _print_row("the rest of the idle cluster", f"{without_nodes:.1%}", "")
+        _print_row(f"idle kubelets with {MANY} pods", f"{idle - without_nodes:.1%}")
+        _print_row("the rest of the idle cluster", f"{without_nodes:.1%}")
     async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:
-        _print_row("throughput lost through a Service", f"{await _measure_service(cluster):.1%}", "≤ 10 %")
+        _print_row("throughput lost through a Service", f"{await _measure_service(cluster):.1%}")
 
 
 if __name__ == "__main__":

@@ -62,15 +62,8 @@ def run_pairs(
     pairs: int,
     ours: Opener,
     theirs: Opener,
-    *,
-    target: float = 0.0,
-    cpu_target: float = 0.0,
 ) -> dict[str, Any]:
-    """Measures the pairs, prints a line for each, and writes results/<name>.json.
-
-    target: the throughput should be at least this ratio of etcd's. cpu_target: the CPU time per unit should be at most
-    this ratio.
-    """
+    """Measures the pairs, prints a line for each, and writes results/<name>.json."""
 
     def one(opener: Opener) -> Figures:
         with opener() as server:
@@ -86,7 +79,7 @@ def run_pairs(
             f"ratio {pair[0].throughput / pair[1].throughput:.2f}   p99 {pair[0].p99_ms:.1f} / {pair[1].p99_ms:.1f} ms",
             flush=True,
         )
-    summary = summarize(name, title, rows, target, cpu_target)
+    summary = summarize(name, title, rows)
     write(name, summary)
     print(f"  median ratio {summary['ratio']:.2f}; server CPU per unit, ratio {summary['cpu_ratio']:.2f}", flush=True)
     return summary
@@ -105,16 +98,7 @@ def write_table(name: str, table: str) -> None:
     README.write_text(f"{text.split(begin)[0]}{begin}\n{table}\n{end}{text.split(end)[1]}")
 
 
-def verdict(value: float, target: float, *, at_most: bool = False) -> str:
-    """Such as "≥ 2 ✓"; "" without a target."""
-    if not target:
-        return ""
-    return f"{'≤' if at_most else '≥'} {target:g} {'✓' if (value <= target if at_most else value >= target) else '✗'}"
-
-
-def summarize(
-    name: str, title: str, rows: list[tuple[Figures, Figures]], target: float, cpu_target: float
-) -> dict[str, Any]:
+def summarize(name: str, title: str, rows: list[tuple[Figures, Figures]]) -> dict[str, Any]:
     def median(index: int, field: str) -> float:
         return statistics.median(getattr(row[index], field) for row in rows)
 
@@ -126,9 +110,7 @@ def summarize(
         "python": platform.python_version(),
         "ratio": statistics.median(a.throughput / b.throughput for a, b in rows),
         "ratios": [round(a.throughput / b.throughput, 3) for a, b in rows],
-        "target": target,
         "cpu_ratio": statistics.median(cpu_ratios) if cpu_ratios else 0.0,
-        "cpu_target": cpu_target,
         "ours": {field: round(median(0, field), 3) for field in Figures._fields},
         "etcd": {field: round(median(1, field), 3) for field in Figures._fields},
     }

@@ -25,7 +25,6 @@ from benchmarks.servers import cpu_s, disk_folder, etcd_binary, member_flags, wa
 from benchmarks.startup import PAUSE_S, is_ready
 from kvcluster.load import run_plan
 
-TARGET = 1.0
 NAME = "restart"
 
 
@@ -72,7 +71,7 @@ def main(pairs: int = 3) -> dict[str, Any]:
     title = "restart with 1,000,000 keys on the disk, to the first answer"
     summary = {
         "work": NAME, "title": title, "unit": "ms", "python": platform.python_version(), "pairs": pairs,
-        "ours": medians[0][0], "etcd": medians[0][1], "ratio": ratio, "target": TARGET,
+        "ours": medians[0][0], "etcd": medians[0][1], "ratio": ratio,
         "ratios": [round(row[0][0] / row[1][0], 3) for row in rows], "cpu_ms": medians[1],
     }  # fmt: skip
     write(NAME, summary)

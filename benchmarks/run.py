@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks import apiserver, embedded, go_client, isolation, list_pods, memory, restart, startup, testing, works
-from benchmarks.pairs import RESULTS, verdict, write_table
+from benchmarks.pairs import RESULTS, write_table
 
 
 def _processor() -> str:
@@ -39,21 +39,20 @@ def build_table() -> str:
         f"{datetime.date.today().isoformat()}, {_processor()}, CPython {platform.python_version()}, "
         f"{platform.system()} {platform.release().split('-')[0]}; etcd 3.5.1.",
         "",
-        "| work | ours /s | etcd /s | ratio: median of pairs | target | pairs | server CPU per unit, ratio | target "
-        "| p99 ms, ours / etcd |",
-        "|---|---|---|---|---|---|---|---|---|",
+        "| work | ours /s | etcd /s | ratio: median of pairs | pairs | server CPU per unit, ratio | p99 ms, ours / etcd |",
+        "|---|---|---|---|---|---|---|",
     ]
     for name in [*(work.name for work in works.WORKS), *go_client.NAMES, "list_pods"]:
         if result := _load(name):
             ours, etcd = result["ours"], result["etcd"]
             lines.append(
                 f"| {result['title']} | {ours['throughput']:,.0f} | {etcd['throughput']:,.0f} "
-                f"| **{result['ratio']:.2f}** | {verdict(result['ratio'], result['target'])} "
+                f"| **{result['ratio']:.2f}** "
                 f"| {', '.join(f'{ratio:.2f}' for ratio in result['ratios'])} "
-                f"| {result['cpu_ratio']:.2f} | {verdict(result['cpu_ratio'], result['cpu_target'], at_most=True)} "
+                f"| {result['cpu_ratio']:.2f} "
                 f"| {ours['p99_ms']:.1f} / {etcd['p99_ms']:.1f} |"
             )
-    lines += ["", "| other targets | ours | etcd | ratio | target |", "|---|---|---|---|---|"]
+    lines += ["", "| other measurements | ours | etcd | ratio |", "|---|---|---|---|"]
     for name, unit in (
         ("memory_churn", "MB"),
         ("memory_keys", "MB"),
@@ -62,14 +61,11 @@ def build_table() -> str:
         if result := _load(name):
             lines.append(
                 f"| {result['title']} | {result['ours']:,} {unit} | {result['etcd']:,} {unit} "
-                f"| **{result['ratio']:.2f}** | {verdict(result['ratio'], result['target'], at_most=True)} |"
+                f"| **{result['ratio']:.2f}** |"
             )
     if result := _load("isolation"):
         stalled, alone = result["p99_ms"]
-        lines.append(
-            f"| {result['title']} | {stalled} ms | without them: {alone} ms | **{result['ratio']:.2f}** "
-            f"| {verdict(result['ratio'], result['target'], at_most=True)} |"
-        )
+        lines.append(f"| {result['title']} | {stalled} ms | without them: {alone} ms | **{result['ratio']:.2f}** |")
     lines += embedded.table_rows(_load("embedded"))
     lines += ["", *apiserver.table_rows(_load("apiserver"))]
     lines += ["", *testing.table_rows(_load("testing"))]

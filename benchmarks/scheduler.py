@@ -112,7 +112,7 @@ def _important(name: str) -> Object:
 
 
 class Work(NamedTuple):
-    """make: creates a pod with the given name. target: the least number of pods per second; 0 means none.
+    """make: creates a pod with the given name.
 
     backlog: the number of unschedulable pods that wait at the same time. full: pods of lower priority fill the nodes
     first. churn: nodes, services and unschedulable pods are created and deleted at the same time. devices: of each node; the
@@ -123,7 +123,6 @@ class Work(NamedTuple):
     make: Callable[[str], Object] = pod
     nodes: int = 1000
     pods: int = 3000
-    target: float = 0.0
     backlog: int = 0
     full: bool = False
     churn: bool = False
@@ -131,13 +130,11 @@ class Work(NamedTuple):
 
 
 WORKS = {
-    "basic": Work("basic", target=360),
-    "spread": Work("spread over zones", _spread("DoNotSchedule"), target=220),
+    "basic": Work("basic"),
+    "spread": Work("spread over zones", _spread("DoNotSchedule")),
     "preferred_spread": Work("preferred spread over zones", _spread("ScheduleAnyway")),
     "affinity": Work("affinity within a zone", _affinity("podAffinity", "blue", ZONE)),
-    "anti_affinity": Work(
-        "anti-affinity between hosts", _affinity("podAntiAffinity", "green", HOSTNAME), pods=900, target=150
-    ),
+    "anti_affinity": Work("anti-affinity between hosts", _affinity("podAntiAffinity", "green", HOSTNAME), pods=900),
     "preferred_affinity": Work("preferred affinity", _affinity("podAffinity", "red", HOSTNAME, preferred=True)),
     "preferred_anti_affinity": Work(
         "preferred anti-affinity", _affinity("podAntiAffinity", "yellow", HOSTNAME, preferred=True)
@@ -145,7 +142,7 @@ WORKS = {
     "preemption": Work("preemption of one pod each", _important, nodes=500, pods=500, full=True),
     "backlog": Work("basic, beside 5,000 pods that fit nowhere", backlog=5000),
     "churn": Work("basic, while other objects come and go", churn=True),
-    "devices": Work("a claim for a device each", _with_claim, target=100, devices=8),
+    "devices": Work("a claim for a device each", _with_claim, devices=8),
 }
 
 
@@ -269,7 +266,7 @@ async def measure(work: Work, profiler: cProfile.Profile | None = None) -> Objec
     return {
         "title": work.title, "nodes": work.nodes, "pods": work.pods, "bound": len(waits), "complete": is_complete,
         "pods_per_s": round(len(waits) / took_s, 1), "pods_per_cpu_s": round(len(waits) / cpu_s, 1),
-        "p99_ms": round(waits[len(waits) * 99 // 100] * 1e3, 1) if waits else None, "target": work.target,
+        "p99_ms": round(waits[len(waits) * 99 // 100] * 1e3, 1) if waits else None,
     }  # fmt: skip
 
 

@@ -26,7 +26,6 @@ from benchmarks.servers import etcd_binary, member_flags, memory_folder, stop
 from kvcluster import pb
 from kvcluster.wire import ClientConnection, Outcome
 
-TARGET = 0.4
 RUNS = 3
 TIMEOUT_S = 30.0
 PAUSE_S = 0.002
@@ -92,10 +91,10 @@ def _measure(name: str, members: int, pairs: int) -> dict[str, Any]:
     title = f"process start to the first answer, {members} member{'s' if members > 1 else ''}"
     summary = {
         "work": name, "title": title, "unit": "ms", "python": platform.python_version(), "pairs": pairs,
-        "ours": ours, "etcd": etcd, "ratio": ratio, "ratios": [round(a / b, 3) for a, b in rows], "target": TARGET,
+        "ours": ours, "etcd": etcd, "ratio": ratio, "ratios": [round(a / b, 3) for a, b in rows],
     }  # fmt: skip
     write(name, summary)
-    print(f"{title}: ours {ours} ms, etcd {etcd} ms, ratio {ratio:.2f} (target: at most {TARGET})", flush=True)
+    print(f"{title}: ours {ours} ms, etcd {etcd} ms, ratio {ratio:.2f}", flush=True)
     return summary
 
 

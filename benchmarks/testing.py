@@ -49,22 +49,15 @@ class Took(NamedTuple):
     ms: float
 
 
-class Row(NamedTuple):
-    """A row of the table. target_ms: for the CPU time; 0 means none."""
-
-    title: str
-    target_ms: float = 0.0
-
-
 ROWS = {
-    "import": Row("`from apiserver import LocalCluster`"),
-    "store": Row("start of a store (`kvcluster.Cluster`)", 3.0),
-    "cluster": Row("start of a cluster with a Ready node", 60.0),
-    "snapshot": Row("snapshot of 1,000 objects"),
-    "reset": Row("reset to 20 objects", 10.0),
-    "reset_1000": Row("reset to 1,000 objects", 10.0),
-    "pod": Row("reset, and a pod until it is Running", 25.0),
-    "etcd": Row("start of an etcd 3.5.1 process, to its first answer"),
+    "import": "`from apiserver import LocalCluster`",
+    "store": "start of a store (`kvcluster.Cluster`)",
+    "cluster": "start of a cluster with a Ready node",
+    "snapshot": "snapshot of 1,000 objects",
+    "reset": "reset to 20 objects",
+    "reset_1000": "reset to 1,000 objects",
+    "pod": "reset, and a pod until it is Running",
+    "etcd": "start of an etcd 3.5.1 process, to its first answer",
 }
 Found = dict[str, list[Took]]
 
@@ -136,13 +129,10 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
     """Rows for benchmarks/README.md."""
     if summary is None:
         return []
-    lines = ["| what a test pays for | CPU | target | passes |", "|---|---|---|---|"]
-    for name, row in ROWS.items():
+    lines = ["| what a test pays for | CPU | elapsed |", "|---|---|---|"]
+    for name, title in ROWS.items():
         took = Took(**summary[name])
-        verdict = f"≤ {row.target_ms:g} ms {'✓' if took.cpu_ms <= row.target_ms else '✗'}" if row.target_ms else ""
-        lines.append(
-            f"| {row.title} | {f'{took.cpu_ms:.1f} ms' if took.cpu_ms else ''} | {verdict} | {took.ms:.1f} ms |"
-        )
+        lines.append(f"| {title} | {f'{took.cpu_ms:.1f} ms' if took.cpu_ms else ''} | {took.ms:.1f} ms |")
     return lines
 
 

@@ -1,6 +1,6 @@
 """Measures puts, reads, transactions and watches on our server and on etcd 3.5.1: `python -m benchmarks.works [NAME [PAIRS]]`
 
-WORKS lists the workloads with their targets. Most have 32 callers on 4 connections and values of 256 bytes; reads are
+WORKS lists the workloads. Most have 32 callers on 4 connections and values of 256 bytes; reads are
 linearizable. The load comes from kvcluster.load, like that of `kvcluster bench`, which can measure any server.
 """
 
@@ -25,22 +25,20 @@ WATCH = replace(
 
 
 class Work(NamedTuple):
-    """A workload. target: the least throughput, and cpu_target: the most CPU time per unit, both as ratios to etcd's. 0: none."""
+    """A workload, and the cluster that it runs against."""
 
     name: str
     title: str
     plan: Plan
     members: int
-    target: float
-    cpu_target: float = 0.0
     on_disk: bool = False
 
 
 WORKS = [
-    Work("put", "put, 1 member", UNARY, 1, 1.5, 0.5),
-    Work("range", "range, linearizable, 1 member", replace(UNARY, workload="range"), 1, 2.0, 0.4),
-    Work("txn_create", "txn create, 1 member", replace(UNARY, workload="txn", mode="create"), 1, 1.3),
-    Work("watch", "watch, 500 watchers of a prefix on 50 streams", WATCH, 1, 2.0, 0.4),
+    Work("put", "put, 1 member", UNARY, 1),
+    Work("range", "range, linearizable, 1 member", replace(UNARY, workload="range"), 1),
+    Work("txn_create", "txn create, 1 member", replace(UNARY, workload="txn", mode="create"), 1),
+    Work("watch", "watch, 500 watchers of a prefix on 50 streams", WATCH, 1),
     Work(
         "watch_keys",
         "puts under 10,000 watchers of distinct keys on 100 streams",
@@ -48,20 +46,18 @@ WORKS = [
             WATCH, streams=100, watch_per_stream=100, watched="key", watched_keys=10_000, put_total=30_000, workers=1
         ),
         1,
-        1.5,
     ),
-    Work("put_disk", "put, 1 member with a disk", UNARY, 1, 1.2, on_disk=True),
+    Work("put_disk", "put, 1 member with a disk", UNARY, 1, on_disk=True),
     Work(
         "put_disk_1",
         "put, 1 member with a disk, 1 caller",
         replace(UNARY, clients=1, conns=1, total=4_000),
         1,
-        1.0,
         on_disk=True,
     ),
-    Work("put_3", "put, 3 members", UNARY, 3, 1.5),
-    Work("range_3", "range, linearizable, 3 members", replace(UNARY, workload="range"), 3, 2.0),
-    Work("watch_3", "watch, 500 watchers of a prefix on 50 streams, 3 members", WATCH, 3, 2.0),
+    Work("put_3", "put, 3 members", UNARY, 3),
+    Work("range_3", "range, linearizable, 3 members", replace(UNARY, workload="range"), 3),
+    Work("watch_3", "watch, 500 watchers of a prefix on 50 streams, 3 members", WATCH, 3),
 ]
 
 
@@ -78,8 +74,6 @@ def run(work: Work, pairs: int = 5) -> dict[str, Any]:
         pairs,
         partial(kvcluster_server, work.members, on_disk=work.on_disk),
         partial(etcd_server, work.members, on_disk=work.on_disk),
-        target=work.target,
-        cpu_target=work.cpu_target,
     )
 
 

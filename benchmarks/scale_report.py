@@ -1,6 +1,6 @@
 """Fills in the table "Thousands of nodes" of README.md, for an older commit and the present one: `make bench-scale`
 
-    python -m benchmarks.targets BEFORE         # a commit; takes about half an hour
+    python -m benchmarks.scale_report BEFORE         # a commit; takes about half an hour
 
 Both commits are installed in new environments, as users do it. The compiled build takes part if `make fast` has made it, and
 Kubernetes' own API server if `tools/programs` has installed it.
@@ -34,7 +34,7 @@ from apiserver.client import load_kubeconfig
 from benchmarks.apiserver import measure_ours
 from benchmarks.builds import COMPILED, PLANS
 from benchmarks.control_planes import ControlPlane, kubernetes, up
-from benchmarks.pairs import measure_plan, verdict, write, write_table
+from benchmarks.pairs import measure_plan, write, write_table
 from benchmarks.scale import SCALED, STEP, Report, following
 from benchmarks.servers import Server, etcd_server, kvcluster_server
 
@@ -190,51 +190,30 @@ def measure_tests(folder: Path, python: str) -> dict[str, float]:
 def table_rows(reports: Reports) -> Iterator[str]:
     before, now, compiled = (reports.get(version, Report()) for version in ("before", "now", "compiled"))
 
-    def row(title: str, work: str, form: str, target: str = "") -> str:
+    def row(title: str, work: str, form: str) -> str:
         cells = [form.format(each[work]) if work in each else "" for each in (before, now, compiled)]
         if work.endswith("nodes ready") and work not in before:
             cells[0] = "never"
-        return f"| {title} | {' | '.join(cells)} | {target} |"
+        return f"| {title} | {' | '.join(cells)} |"
 
-    def at_most(value: float, limit: float, of: str) -> str:
-        return f"{value:.2f} × {of}: {verdict(value, limit, at_most=True)}"
-
-    def at_least(work: str, pure: float, fast: float = 0.0) -> str:
-        has_fast = fast and work in compiled
-        return verdict(now[work], pure) + (f", compiled {verdict(compiled[work], fast)}" if has_fast else "")
-
-    yield "| | before | now | compiled | target |"
-    yield "|---|---|---|---|---|"
+    yield "| | before | now | compiled |"
+    yield "|---|---|---|---|"
     for nodes in SIZES:
-        work = f"{nodes:,} nodes ready"
-        is_last = nodes == MOST_NODES and work in now
-        target = at_most(now[work] / before["500 nodes ready"], 3, "500 before") if is_last else ""
-        yield row(f"{work}, CPU time", work, "{:.1f} s", target)
+        yield row(f"{nodes:,} nodes ready, CPU time", f"{nodes:,} nodes ready", "{:.1f} s")
     for nodes in (NODES, MOST_NODES):
-        work = f"{nodes:,} idle nodes"
-        yield row(f"{work}, of a core", work, "{:.1f} %", verdict(now[work], 8 * (nodes == MOST_NODES), at_most=True))
-    work = "kubectl get nodes"
-    yield row(f"`{work}` with 5,000 nodes", work, "{:.2f} s", verdict(now[work], 1, at_most=True))
-    work = "pods 1 to 10,000, each pod"
-    target = at_most(now[work] / before[work], 0.5, "before")
-    if work in compiled:
-        target += f", compiled {at_most(compiled[work] / before[work], 0.33, 'before')}"
-    yield row("a pod until it runs, 10,000 on 1,000 nodes", work, "{:.2f} ms", target)
+        yield row(f"{nodes:,} idle nodes, of a core", f"{nodes:,} idle nodes", "{:.1f} %")
+    yield row("`kubectl get nodes` with 5,000 nodes", "kubectl get nodes", "{:.2f} s")
+    yield row("a pod until it runs, 10,000 on 1,000 nodes", "pods 1 to 10,000, each pod", "{:.2f} ms")
     yield row("a pod until it runs, the last of 50,000 on 5,000 nodes", "pods 40,001 to 50,000, each pod", "{:.2f} ms")
     yield row("memory with 10,000 pods on 1,000 nodes", "memory with 10,000 pods", "{:.0f} MB")
-    work = "memory with 50,000 pods"
-    yield row(f"{work} on 5,000 nodes", work, "{:.0f} MB", verdict(now[work], 700, at_most=True))
-    created = "a Deployment of 5,000 pods, each pod"
-    yield row(created, created, "{:.2f} ms")
-    for work in ("scaled to 0, each pod", "and back, each pod"):
-        yield row(work, work, "{:.2f} ms", at_most(now[work] / now[created], 1, "creating"))
+    yield row("memory with 50,000 pods on 5,000 nodes", "memory with 50,000 pods", "{:.0f} MB")
+    for work in ("a Deployment of 5,000 pods, each pod", "scaled to 0, each pod", "and back, each pod"):
+        yield row(work, work, "{:.2f} ms")
     for work in (work for work in REQUESTS if work in now):
-        yield row(f"{work} of a pod, against kube-apiserver", work, "{:.2f} ×", at_least(work, 3))
-    work = "first test"
-    yield row(f"{work} with `kube`, against a script", work, "{:.2f} ×", verdict(now[work], 1.5, at_most=True))
-    work = "further test"
-    yield row(f"each {work}, CPU time", work, "{:.0f} ms", at_most(now[work] / before[work], 0.5, "before"))
-    yield row("txn of the store, against etcd 3.5.1", "txn", "{:.2f} ×", at_least("txn", 1.8, 2.5))
+        yield row(f"{work} of a pod, against kube-apiserver", work, "{:.2f} ×")
+    yield row("first test with `kube`, against a script", "first test", "{:.2f} ×")
+    yield row("each further test, CPU time", "further test", "{:.0f} ms")
+    yield row("txn of the store, against etcd 3.5.1", "txn", "{:.2f} ×")
 
 
 def measure_all(pythons: Pythons, folder: Path) -> Reports:

@@ -10,12 +10,11 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Protocol
 
 from apiserver.objects.meta import Object
-from kvcluster.process.listening import BACKLOG, RefusingPods
+from kvcluster.process.local_socket import probe_local, serve_local
 from kvcluster.process.private_folder import PrivateFolder
 
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
@@ -38,8 +37,7 @@ def has_kubelet(node: Object) -> bool:
         return bool(((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion"))
     try:
         if path := annotations.get(SOCKET_ANNOTATION):
-            with socket.socket(socket.AF_UNIX) as probe:
-                probe.connect(path)
+            probe_local(path)
         else:
             status = node["status"]
             where = status["addresses"][0]["address"], status["daemonEndpoints"]["kubeletEndpoint"]["Port"]
@@ -76,8 +74,7 @@ class KubeletSocket:
             self._folder = PrivateFolder()
         path = Path(self._folder.name) / SOCKET_NAME
         if self._listener is None:
-            connect = partial(RefusingPods, self._connect)
-            self._listener = await asyncio.get_running_loop().create_unix_server(connect, path, backlog=BACKLOG)
+            self._listener = await serve_local(self._connect, path)
         return path
 
     def _connect(self) -> asyncio.BaseProtocol:

@@ -24,8 +24,10 @@ class UsageError(ValueError):
 
 
 def _new_loop() -> asyncio.AbstractEventLoop:
-    import uvloop  # here, because not every command needs it
-
+    try:
+        import uvloop  # here, because not every command needs it
+    except ImportError:  # Windows, whose default loop lacks `add_reader`
+        return asyncio.SelectorEventLoop()
     return uvloop.new_event_loop()
 
 
@@ -44,7 +46,10 @@ async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float) -
         task.cancel()
 
     for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, stop)
+        try:
+            loop.add_signal_handler(number, stop)
+        except NotImplementedError:  # Windows
+            signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop))
     try:
         return await task
     except asyncio.CancelledError:
@@ -80,6 +85,8 @@ def run_command(
 
 def _is_output_read() -> bool:
     """Returns False if nobody reads the output any more, such as `head` after its last line. This is no error to report."""
+    if not hasattr(select, "poll"):  # Windows
+        return True
     output = select.poll()
     output.register(STDOUT, 0)
     if not output.poll(0):

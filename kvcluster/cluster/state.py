@@ -9,7 +9,6 @@ at the same time change cluster.json one after the other (`locked`).
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import shutil
@@ -20,6 +19,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from kvcluster.errors import KvClusterError
+from kvcluster.process.file_locks import HAS_FLOCK, flock
 from kvcluster.process.private_folder import drafts_of, keep_private, write_private_file
 
 SECRET_BYTES = 32
@@ -194,9 +194,11 @@ class StateFolder:
 @contextmanager
 def locked(folder: Path, *, waits: bool = True) -> Iterator[None]:
     """Holds the lock of a folder. waits: False raises BlockingIOError if another program holds it."""
+    if not HAS_FLOCK:
+        raise ClusterError("a cluster of processes needs a Unix system; use `Cluster` or `kvcluster serve`")
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
+        flock(descriptor, waits=waits)
         yield
     finally:
         os.close(descriptor)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sys
 from collections.abc import Iterable
@@ -11,8 +10,14 @@ from pathlib import Path
 from typing import Protocol
 
 from kvcluster.errors import ConfigError
+from kvcluster.process.file_locks import acquire_lock_file
+
+if sys.platform == "darwin":
+    import fcntl
 
 _UNFINISHED = ".unfinished"
+_WRITE = os.O_WRONLY | os.O_CREAT | getattr(os, "O_BINARY", 0)
+"""Without O_BINARY, Windows would translate line ends."""
 
 AHEAD_BYTES = 256 << 10
 """Zeros are written ahead of the log, so that most syncs write only data: a file that grows needs a commit of the file system's
@@ -25,7 +30,7 @@ class _Appended:
     __slots__ = ("descriptor", "end", "zeros_end")
 
     def __init__(self, path: Path) -> None:
-        self.descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
+        self.descriptor = os.open(path, _WRITE, 0o600)
         self.end = self.zeros_end = os.lseek(self.descriptor, 0, os.SEEK_END)
 
 
@@ -90,11 +95,9 @@ class FolderFiles:
         for path in new:
             self._sync_name(path)
         self._appended: dict[str, _Appended] = {}
-        self._lock = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, 0o600)
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
-            os.close(self._lock)
+            self._unlock = acquire_lock_file(folder / "lock")
+        except BlockingIOError:
             raise ConfigError(
                 f"{folder} is in use by another process; every member needs its own data folder"
             ) from None
@@ -105,7 +108,7 @@ class FolderFiles:
         """Closes the files, and unlocks the folder for other processes."""
         for name in list(self._appended):
             self._forget(name)
-        os.close(self._lock)
+        self._unlock()
 
     def rename(self, folder: Path) -> None:
         """Moves the folder, to a name of the same parent."""
@@ -143,7 +146,7 @@ class FolderFiles:
         self._forget(name)
         path = self._folder / name
         unfinished = self._folder / f"{name}{_UNFINISHED}"
-        descriptor = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        descriptor = os.open(unfinished, _WRITE | os.O_TRUNC, 0o600)
         try:
             for chunk in chunks:
                 _write_all(descriptor, chunk)
@@ -192,7 +195,9 @@ class FolderFiles:
 
     def _sync_folder(self, folder: Path | None = None) -> None:
         """Makes the names in a folder durable, by default in this one."""
-        descriptor = os.open(folder or self._folder, os.O_RDONLY)
+        if not hasattr(os, "O_DIRECTORY"):  # Windows cannot open directories
+            return
+        descriptor = os.open(folder or self._folder, os.O_RDONLY | os.O_DIRECTORY)
         try:
             self._sync(descriptor)
         finally:
@@ -215,5 +220,7 @@ def _sync(descriptor: int) -> None:
     """Makes a file durable, in the most reliable way that the system offers."""
     if sys.platform == "darwin":
         fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # fsync leaves the data in the drive's own memory there
-    else:
+    elif hasattr(os, "fdatasync"):
         os.fdatasync(descriptor)
+    else:
+        os.fsync(descriptor)

@@ -9,6 +9,7 @@ Python's own allocator, for blocks of up to 512 bytes, returns only megabytes in
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import cache
 from typing import Final
@@ -19,6 +20,8 @@ STEP_BYTES: Final = 16 << 20
 
 @cache
 def _find_trim() -> Callable[[int], int]:
+    if sys.platform != "linux":
+        return abs
     import ctypes  # here, because servers start faster without it
 
     trim: Callable[[int], int] = getattr(

@@ -15,6 +15,7 @@ from typing import Any
 
 from kvcluster.process.paced_tls import PacedTls
 
+HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 BACKLOG = 1024
 """How many connections may wait to be accepted; further ones are delayed or reset. Pass it to every function of asyncio that
 creates a server: each calls `listen` again, by default with 100."""
@@ -29,7 +30,8 @@ def listen_tcp(host: str, port: int) -> socket.socket:
     """Returns a non-blocking socket that listens on the address. Raises OSError, and OverflowError for an impossible port."""
     listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
     try:
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if sys.platform != "win32":  # where the option would let two servers listen on one port
+            listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if _UNSENT_LIMIT is not None:
             listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)  # connections inherit it
         listening.bind((host, port))
@@ -62,6 +64,19 @@ async def serve_tcp(
     return await loop.create_server(
         partial(PacedTls, build), sock=listening, backlog=BACKLOG, ssl=tls, ssl_handshake_timeout=handshake_s
     )
+
+
+def is_unix_socket(listening: socket.socket) -> bool:
+    return HAS_UNIX_SOCKETS and listening.family == socket.AF_UNIX
+
+
+def open_files_limit() -> int:
+    """Returns how many files this process may open, or 0 on a system without such a limit."""
+    try:
+        import resource
+    except ImportError:
+        return 0
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
 def allow_many_files() -> None:

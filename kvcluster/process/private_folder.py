@@ -27,8 +27,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-if sys.platform != "win32":
-    import fcntl
+from kvcluster.process.file_locks import HAS_FLOCK, flock
 
 PARENT = "kvcluster-{}~"
 """The folder with all temporary folders of a user. Its name is short, because the path of a unix socket may have only 103 bytes.
@@ -81,12 +80,13 @@ def private_paths() -> list[str]:
 
 def _temporary_folder() -> Path:
     """Contains all temporary folders of this user. Raises PermissionError if others could change it."""
-    folder = Path(tempfile.gettempdir(), PARENT.format("" if sys.platform == "win32" else os.geteuid()))
+    user = os.geteuid() if hasattr(os, "geteuid") else None
+    folder = Path(tempfile.gettempdir(), PARENT.format("" if user is None else user))
     folder.mkdir(mode=0o700, exist_ok=True)
-    if sys.platform == "win32":  # where each user has a folder for temporary files
+    if user is None:  # Windows, where each user has a folder for temporary files
         return folder
     found = folder.lstat()
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid() or found.st_mode & 0o077:
+    if not stat.S_ISDIR(found.st_mode) or found.st_uid != user or found.st_mode & 0o077:
         raise PermissionError(f"{folder} belongs to another user, or others can open it; remove it, or set TMPDIR")
     return folder
 
@@ -198,11 +198,11 @@ def try_lock(path: str | Path) -> int | None:
 
     The system closes it when this process ends. Raises OSError if the path does not exist, or is a link.
     """
-    if sys.platform == "win32":
+    if not HAS_FLOCK:
         return None
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        flock(descriptor)
     except OSError:
         os.close(descriptor)
         return None
@@ -211,7 +211,7 @@ def try_lock(path: str | Path) -> int | None:
 
 def is_locked(path: Path) -> bool:
     """Whether a process has the lock of this file, or of the file behind this link. False without a file, and on Windows."""
-    if sys.platform == "win32" or not path.exists():
+    if not HAS_FLOCK or not path.exists():
         return False
     lock = try_lock(path.resolve())
     if lock is not None:

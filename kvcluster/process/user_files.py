@@ -11,20 +11,22 @@ import stat
 from pathlib import Path
 from typing import BinaryIO
 
+_NONBLOCK = getattr(os, "O_NONBLOCK", 0)
 _OTHERS = (os.devnull, "/dev/stdin", "/dev/fd/", "/proc/self/fd/")
 """What is no file but can be read at once, or belongs to this process already, such as `<(command)` of a shell."""
 
 
 def open_file(path: str | Path) -> BinaryIO:
     """Opens a regular file for reading. Raises OSError, also for pipes, devices and folders."""
-    descriptor = os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0))
+    descriptor = os.open(path, os.O_RDONLY | _NONBLOCK | getattr(os, "O_BINARY", 0))
     try:
         mode = os.fstat(descriptor).st_mode
         if stat.S_ISDIR(mode):
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
         if not stat.S_ISREG(mode) and not str(path).startswith(_OTHERS):
             raise OSError(errno.EINVAL, "Not a regular file", str(path))
-        os.set_blocking(descriptor, True)
+        if _NONBLOCK:
+            os.set_blocking(descriptor, True)
         return open(descriptor, "rb")
     except BaseException:
         os.close(descriptor)

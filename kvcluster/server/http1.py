@@ -15,12 +15,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-import resource
 import sys
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any, cast
 
+from kvcluster.process.listening import open_files_limit
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
 from kvcluster.server.pages import PageRules
@@ -170,7 +170,7 @@ class Http1:
         member = self._driver.member
         return {
             "cmdline": sys.argv,
-            "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+            "file_descriptor_limit": open_files_limit(),
             "raft.status": {
                 "id": f"{member.id:x}",
                 "term": member.term,

@@ -14,7 +14,7 @@ from typing import Any
 
 from kvcluster.configuration.config import find_socket_path, is_https, parse_url
 from kvcluster.errors import ConfigError
-from kvcluster.process.listening import BACKLOG, RefusingPods, listen_tcp, serve_tcp
+from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, RefusingPods, is_unix_socket, listen_tcp, serve_tcp
 from kvcluster.process.paced_tls import PacedTls
 from kvcluster.process.tasks import Tasks
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
@@ -59,6 +59,8 @@ def bind_unix(flag: str, path: str) -> socket.socket:
     Replaces the socket file of a server that was killed. Raises ConfigError naming the flag if the path is in use, is another
     kind of file, or cannot be created.
     """
+    if not HAS_UNIX_SOCKETS:
+        raise ConfigError(f"--{flag}: this system has no unix sockets; use http://127.0.0.1:PORT")
     if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
         raise ConfigError(f"--{flag}: the path of a unix socket must not exceed {MAX_SOCKET_PATH_BYTES} bytes: {path}")
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -99,7 +101,7 @@ def remove_file(path: str) -> None:
 
 
 def url_of(listening: socket.socket, scheme: str = "http") -> str:
-    if listening.family == socket.AF_UNIX:
+    if is_unix_socket(listening):
         return f"unix://{listening.getsockname()}"
     host, port = listening.getsockname()[:2]
     return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
@@ -216,7 +218,7 @@ class ClientListener:
 
     async def _serve(self, factory: Callable[[], asyncio.BaseProtocol], listening: socket.socket, is_tls: bool) -> str:
         url = url_of(listening, "https" if is_tls else "http")
-        if listening.family == socket.AF_UNIX:
+        if is_unix_socket(listening):
             self._socket_paths.append(listening.getsockname())
             build = partial(RefusingPods, factory)
             self._servers.append(await self._loop.create_unix_server(build, sock=listening, backlog=BACKLOG))

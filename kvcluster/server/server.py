@@ -19,6 +19,7 @@ from kvcluster.configuration.config import ServerConfig, is_https, parse_url
 from kvcluster.errors import MemberRemovedError, StoppedError
 from kvcluster.member import Member, MemberConfig, MemberRecord, member_id, remove_other_members
 from kvcluster.peer import PeerSecret, TcpPeerTransport, read_secret
+from kvcluster.process.listening import is_unix_socket
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import AuthOptions, RpcServices
 from kvcluster.security.tls import ServerTls, build_peer_client_context
@@ -103,7 +104,7 @@ class Server:
             await self._start(sockets)
         except BaseException:
             for listening in sockets:
-                if listening.family == socket.AF_UNIX and listening.fileno() >= 0:
+                if is_unix_socket(listening) and listening.fileno() >= 0:
                     remove_file(listening.getsockname())
                 listening.close()
             await self.stop()

@@ -21,6 +21,7 @@ OTHERS = {
     "kvcluster/cluster/children.py Children.run": "the logs of members",
     "kvcluster/cluster/state.py StateFolder._claim_file": "a pid",
     "kvcluster/disk/": "the data folder: created with mode 0600, and synced",
+    "kvcluster/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
     "kvcluster/process/private_folder.py open_private_file": "what all others use",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""

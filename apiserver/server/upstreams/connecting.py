@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
 from apiserver.server.upstreams.services import Upstream
+from kvcluster.process.local_socket import connect_local
 from kvcluster.security.trust import build_client_context, load_certificate
 
 if TYPE_CHECKING:
@@ -60,10 +61,8 @@ def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: byte
 async def connect_pod(path: str, pod: str, port: int) -> socket.socket:
     """Connects to a port of a pod. path: the kubelet's socket. pod: "NAMESPACE/NAME". Raises OSError."""
     loop = asyncio.get_running_loop()
-    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    connection.setblocking(False)
+    connection = await connect_local(path)
     try:
-        await loop.sock_connect(connection, path)
         await loop.sock_sendall(connection, _REQUEST.format(pod=quote(pod), port=port).encode())
         head = b""
         while b"\r\n\r\n" not in head:  # the pod sends nothing before it is asked
@@ -105,7 +104,7 @@ async def connect(
     try:
         async with asyncio.timeout(CONNECT_S):
             if upstream.socket and not upstream.pod:
-                return await loop.create_unix_connection(factory, upstream.socket)
+                return await loop.create_connection(factory, sock=await connect_local(upstream.socket))
             if upstream.socket:
                 connection = await connect_pod(upstream.socket, upstream.pod, port)
                 return await loop.create_unix_connection(factory, sock=connection, **secured)

@@ -1,0 +1,62 @@
+"""Exclusive file locks, which the operating system releases when their process exits or is killed."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+try:
+    import fcntl
+except ImportError:
+    HAS_FLOCK = False
+else:
+    HAS_FLOCK = True
+
+
+def flock(descriptor: int, *, waits: bool = False) -> None:
+    """Locks an open file or directory until the descriptor is closed. Requires `HAS_FLOCK`.
+
+    Raises:
+        BlockingIOError: Another descriptor holds the lock, and `waits` is false.
+    """
+    fcntl.flock(descriptor, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def acquire_lock_file(path: Path) -> Callable[[], None]:
+    """Locks an empty file on any operating system, and creates it if necessary.
+
+    Returns:
+        The function that releases the lock.
+
+    Raises:
+        BlockingIOError: The file is locked.
+        OSError: The file cannot be created or locked.
+    """
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    if not HAS_FLOCK:
+        os.close(descriptor)
+        return _lock_with_sqlite(path)
+    try:
+        flock(descriptor)
+    except OSError:
+        os.close(descriptor)
+        raise
+    return partial(os.close, descriptor)
+
+
+def _lock_with_sqlite(path: Path) -> Callable[[], None]:
+    """An exclusive transaction holds the system's native lock. Unlike msvcrt, SQLite can be tested on every system."""
+    import sqlite3  # here, because systems with flock start faster without it
+
+    database = sqlite3.connect(path, timeout=0, isolation_level=None, check_same_thread=False)
+    try:
+        database.execute("PRAGMA journal_mode = OFF")
+        database.execute("BEGIN EXCLUSIVE")
+    except sqlite3.Error as error:
+        database.close()
+        code = errno.EAGAIN if error.sqlite_errorcode == sqlite3.SQLITE_BUSY else errno.EIO
+        raise OSError(code, str(error), str(path)) from error
+    return database.close

@@ -16,7 +16,7 @@ if sys.platform == "darwin":
     import fcntl
 
 _UNFINISHED = ".unfinished"
-_WRITE = os.O_WRONLY | os.O_CREAT | getattr(os, "O_BINARY", 0)
+_WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
 """Without O_BINARY, Windows would translate line ends."""
 
 AHEAD_BYTES = 256 << 10
@@ -30,7 +30,7 @@ class _Appended:
     __slots__ = ("descriptor", "end", "zeros_end")
 
     def __init__(self, path: Path) -> None:
-        self.descriptor = os.open(path, _WRITE, 0o600)
+        self.descriptor = os.open(path, _WRITE | os.O_CREAT, 0o600)
         self.end = self.zeros_end = os.lseek(self.descriptor, 0, os.SEEK_END)
 
 
@@ -146,7 +146,7 @@ class FolderFiles:
         self._forget(name)
         path = self._folder / name
         unfinished = self._folder / f"{name}{_UNFINISHED}"
-        descriptor = os.open(unfinished, _WRITE | os.O_TRUNC, 0o600)
+        descriptor = os.open(unfinished, _WRITE | os.O_CREAT | os.O_TRUNC, 0o600)
         try:
             for chunk in chunks:
                 _write_all(descriptor, chunk)

@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-growth bench-scale bench-tests sim torture conformance compatibility pictures reference fuzz differential decisions clean
+.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-growth bench-scale bench-tests sim torture conformance compatibility pictures reference fuzz differential decisions dist clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -124,5 +124,16 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd for longer (OPERATIONS=
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)
 
+# The wheel is built from the sdist, so both are tested. -I and -c keep the checkout's packages and settings out of the test.
+dist:  ## Build the sdist and the wheel in dist/, check them, and run a first test with the installed wheel
+	rm -rf dist build/dist *.egg-info
+	$(PYTHON) -m venv build/dist/tools
+	build/dist/tools/bin/python -m pip install --quiet --disable-pip-version-check -c constraints.txt build twine
+	build/dist/tools/bin/python -m build --quiet
+	build/dist/tools/bin/twine check --strict dist/*
+	$(PYTHON) -m venv build/dist/user
+	build/dist/user/bin/python -m pip install --quiet --disable-pip-version-check dist/*.whl pytest
+	build/dist/user/bin/python -I -m pytest -q -c /dev/null --rootdir tools -p no:cacheprovider tools/dist_smoke.py
+
 clean:  ## Remove the environment and caches
-	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build *.egg-info
+	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build dist *.egg-info

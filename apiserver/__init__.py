@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from kvcluster import __version__ as __version__
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:  # tells type checkers and editors what `__getattr__` returns

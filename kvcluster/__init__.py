@@ -47,6 +47,8 @@ if TYPE_CHECKING:  # tells type checkers and editors what `__getattr__` returns
     )
     from kvcluster.cluster import AsyncCluster, Cluster, ProcessCluster
 
+__version__ = "0.1.0"
+
 __all__ = [
     "AsyncCluster",
     "Client",

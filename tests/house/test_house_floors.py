@@ -68,6 +68,8 @@ def _is_internal(name: str) -> bool:
 
 def _find_problem(top: str, package: str, name: str) -> str | None:
     """Why a module of this package must not import the module `name`; None if it may."""
+    if name == "kvcluster.__version__":  # a constant of the root, which is always loaded first
+        return None
     leaves = FLOORS[top]["leaves"]
     parts = name.split(".")
     is_standard = parts[0] in sys.stdlib_module_names

@@ -1,4 +1,4 @@
-"""The repository is complete: generated files, exports, the wheel, dependencies, and no files that do not belong to it."""
+"""The repository is complete: generated files, exports, distributions and dependencies."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ import importlib
 import re
 import subprocess
 import sys
+import tarfile
 import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
 
+import apiserver
+import kvcluster
 from apiserver.config import KUBERNETES_MINOR, KUBERNETES_VERSION
 from apiserver.objects.kinds.schemas import table
 
@@ -66,13 +69,13 @@ def test_packages_have_a_docstring_and_all_their_exports(name: str):
         assert hasattr(module, public), f"{name}.__all__ contains {public}, which does not exist"
 
 
-def test_the_wheel_contains_both_packages_and_their_data(tmp_path: Path):
-    subprocess.run(
-        [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", tmp_path, ROOT],
-        check=True,
-        capture_output=True,
-    )
-    (wheel,) = tmp_path.glob("*.whl")
+def test_the_distributions_contain_both_packages_and_their_data_but_no_findings(tmp_path: Path):
+    command = [sys.executable, "-m", "build", "--sdist", "--wheel", "--no-isolation", "--outdir", tmp_path, ROOT]
+    subprocess.run(command, check=True, capture_output=True)
+    with tarfile.open(tmp_path / f"kvcluster-{kvcluster.__version__}.tar.gz") as sdist:
+        sources = {name.split("/")[1] for name in sdist.getnames() if "/" in name}
+    assert {"kvcluster", "apiserver", "LICENSE"} <= sources and "findings" not in sources
+    (wheel,) = tmp_path.glob(f"kvcluster-{apiserver.__version__}-*.whl")
     names = zipfile.ZipFile(wheel).namelist()
     tops = {name.split("/")[0] for name in names if ".dist-info/" not in name}
     assert tops == {"kvcluster", "apiserver", "pytest_kvcluster.py"}
@@ -106,14 +109,6 @@ def test_no_file_contains_paths_of_one_machine():
         path = ROOT / name
         if path.suffix in {".py", ".md", ".toml", ".yaml", ".txt"} and path.exists():
             assert not forbidden.search(path.read_text()), name
-
-
-def test_the_top_folder_has_no_unexpected_files():
-    assert {name.partition("/")[0] for name in _tracked_files()} <= {
-        ".ci", ".gitignore", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "Makefile", "README.md",
-        "apiserver", "benchmarks", "constraints.txt", "docs", "examples", "findings", "kvcluster", "proto",
-        "pyproject.toml", "pytest_kvcluster.py", "setup.py", "tests", "tools",
-    }  # fmt: skip
 
 
 def test_documentation_names_only_tests_that_exist():

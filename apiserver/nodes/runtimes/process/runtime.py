@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import importlib.metadata
 import os
 import secrets
 import signal
@@ -37,6 +36,7 @@ from apiserver.nodes.runtimes.node_network import (
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
 from apiserver.nodes.runtimes.process.programs import IMAGES, KnownImage, explain, find_image, make_program
 from apiserver.nodes.runtimes.process.streams import Ends, ProgramStreams
+from kvcluster import __version__
 from kvcluster.process.tasks import Tasks
 from kvcluster.timing.clock import Clock, SystemClock
 
@@ -103,7 +103,7 @@ class ProcessRuntime:
         self._watchers = Tasks()
 
     async def version(self) -> tuple[str, str]:
-        return "process", importlib.metadata.version("kvcluster")
+        return "process", __version__
 
     async def problems(self) -> list[str]:
         return [] if self._node.is_running else ["The process that holds the node's namespaces has ended."]

@@ -1,6 +1,6 @@
 """A scheduler plugin that prefers the nodes of one zone.
 
-A plugin is a class without a base class. Run a cluster with it from the folder above:
+The base class is optional: it lets type checkers verify `score`. Run a cluster with it from the folder above:
 
     apiserver up --scheduler-plugin examples.zone_sticky:ZoneSticky=10
 
@@ -9,10 +9,10 @@ test_zone_sticky.py uses it in tests. docs/scheduler.md describes the other meth
 
 from __future__ import annotations
 
-from apiserver.scheduler import MAX_NODE_SCORE, NodeInfo, PodInfo
+from apiserver.scheduler import MAX_NODE_SCORE, CycleState, NodeInfo, PodInfo, ScorePlugin
 
 
-class ZoneSticky:
+class ZoneSticky(ScorePlugin):
     """Gives the nodes of `zone` the highest score. The weight decides how much this counts, compared with other plugins."""
 
     name = "ZoneSticky"
@@ -21,5 +21,5 @@ class ZoneSticky:
     def __init__(self, zone: str = "zone-a") -> None:
         self.zone = zone
 
-    def score(self, state: dict, pod: PodInfo, node: NodeInfo) -> int:
+    def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         return MAX_NODE_SCORE if node.labels.get("topology.kubernetes.io/zone") == self.zone else 0

@@ -1,20 +1,54 @@
-"""The scheduler: chooses a node for each pod.
+"""The scheduler (upstream: kube-scheduler), and the public API for authors of scheduler plugins.
 
-Read framework.py first (the methods of a plugin), then cycle.py (one decision), queue.py and cache.py (with drawings of their
-states) and scheduler.py (the loop). The scheduler is a client of the API server, and works with any Kubernetes API server.
+A plugin implements one or more extension points, such as `FilterPlugin` or `ScorePlugin`, and is listed in a `SchedulerConfig`.
+Import all names from this module; its submodules are internal.
+
+To understand the code, read framework.py and extension_points.py first, then cycle.py (one decision), queue.py and cache.py (with
+drawings of their states) and scheduler.py (the loop). The scheduler is a client, and works with any Kubernetes API server.
 """
 
 from __future__ import annotations
 
-from apiserver.scheduler.cache import Cache
+from apiserver.client import Informer, InformerFactory
+from apiserver.scheduler.affinity_terms import AffinityTerm
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig, check_config, parse_config
-from apiserver.scheduler.cycle import Decider, Decision
+from apiserver.scheduler.extender_config import ExtenderConfig
+from apiserver.scheduler.extension_points import (
+    BindPlugin,
+    ClosablePlugin,
+    EnqueueExtensions,
+    FilterPlugin,
+    InformerPlugin,
+    NamedPlugin,
+    NormalizeScorePlugin,
+    PermitPlugin,
+    Plugin,
+    PostBindPlugin,
+    PostFilterPlugin,
+    PreBindPlugin,
+    PreemptPlugin,
+    PreEnqueuePlugin,
+    PreFilterPlugin,
+    PreparePlugin,
+    PreScorePlugin,
+    QueueingHintPlugin,
+    QueueSortPlugin,
+    ReservePlugin,
+    RuleCountPlugin,
+    ScorePlugin,
+    SignPlugin,
+    StaleNodesPlugin,
+    TrackPlugin,
+    UnreservePlugin,
+)
 from apiserver.scheduler.framework import (
     MAX_NODE_SCORE,
     SKIP,
     SUCCESS,
     Code,
+    CycleState,
     Status,
+    Tracker,
     allow,
     error,
     normalize_to_max,
@@ -22,12 +56,10 @@ from apiserver.scheduler.framework import (
     unschedulable,
     wait,
 )
-from apiserver.scheduler.given_claims import show_objects
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of
-from apiserver.scheduler.profile import PluginError, Profile, WeightedPlugin, load_plugin
-from apiserver.scheduler.queue import SchedulingQueue
-from apiserver.scheduler.refusals import Nomination, Refusals
+from apiserver.scheduler.pod_info import PodInfo, PodKey
+from apiserver.scheduler.profile import PluginError, WeightedPlugin
+from apiserver.scheduler.refusals import Candidate, Nomination, Refusals
 from apiserver.scheduler.scheduler import Scheduler
 from apiserver.scheduler.simulation import Placement, Simulation, simulate
 
@@ -35,33 +67,58 @@ __all__ = [
     "MAX_NODE_SCORE",
     "SKIP",
     "SUCCESS",
-    "Cache",
+    "AffinityTerm",
+    "BindPlugin",
+    "Candidate",
+    "ClosablePlugin",
     "Code",
-    "Decider",
-    "Decision",
+    "CycleState",
+    "EnqueueExtensions",
+    "ExtenderConfig",
+    "FilterPlugin",
+    "Informer",
+    "InformerFactory",
+    "InformerPlugin",
+    "NamedPlugin",
     "NodeInfo",
     "Nomination",
+    "NormalizeScorePlugin",
+    "PermitPlugin",
     "Placement",
+    "Plugin",
     "PluginError",
     "PodInfo",
     "PodKey",
-    "Profile",
+    "PostBindPlugin",
+    "PostFilterPlugin",
+    "PreBindPlugin",
+    "PreEnqueuePlugin",
+    "PreFilterPlugin",
+    "PreScorePlugin",
+    "PreemptPlugin",
+    "PreparePlugin",
     "ProfileConfig",
+    "QueueSortPlugin",
+    "QueueingHintPlugin",
     "Refusals",
+    "ReservePlugin",
+    "RuleCountPlugin",
     "Scheduler",
     "SchedulerConfig",
-    "SchedulingQueue",
+    "ScorePlugin",
+    "SignPlugin",
     "Simulation",
+    "StaleNodesPlugin",
     "Status",
+    "TrackPlugin",
+    "Tracker",
+    "UnreservePlugin",
     "WeightedPlugin",
     "allow",
     "check_config",
     "error",
-    "key_of",
-    "load_plugin",
     "normalize_to_max",
     "parse_config",
-    "show_objects",
     "simulate",
     "unresolvable",
     "unschedulable",

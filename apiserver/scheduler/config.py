@@ -34,6 +34,7 @@ from typing import Any, NamedTuple
 from apiserver.client import Client, TimerClock
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.extender_config import ExtenderConfig, check_fields, parse_extender
+from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import (
     PluginError,
@@ -83,7 +84,7 @@ class SchedulerConfig(NamedTuple):
     # Further plugins of every profile: objects, classes, WeightedPlugin(object or class, weight), or texts. A text is the name of
     # a built-in plugin or "package.module:Class", and may end with "=weight". When the scheduler of a test cluster is restarted,
     # an object is used again, and a class is called again.
-    plugins: Sequence[Any] = ()
+    plugins: Sequence[Plugin | type[Plugin] | WeightedPlugin | str] = ()
     extenders: tuple[ExtenderConfig, ...] = ()
     # Limit of the pods that are bound at the same time; further pods wait.
     max_bindings: int = 64

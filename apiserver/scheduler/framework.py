@@ -4,7 +4,7 @@
         ──▶ reserve ─▶ permit ──▶ [binding, while the next pod is scheduled:] pre_bind ─▶ bind ─▶ post_bind
                         └── any refusal after reserve: unreserve, in reverse order
 
-docs/scheduler.md describes each method. Source: Kubernetes' scheduling framework, KEP-624.
+extension_points.py declares each method. Source: Kubernetes' scheduling framework, KEP-624.
 """
 
 from __future__ import annotations
@@ -17,8 +17,10 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MAX_NODE_SCORE = 100
+"""The highest score of a node. The lowest is 0."""
 
 CycleState = dict[str, Any]
+"""Values that plugins keep during one attempt to schedule a pod, each under its own name."""
 
 
 class Code(IntEnum):
@@ -88,29 +90,58 @@ SKIP = Status(Code.SKIP)
 
 
 def unschedulable(reason: str) -> Status:
+    """Rejects a pod or a node in a way that preemption might resolve.
+
+    Args:
+        reason: Appears in the pod's condition and events.
+    """
     return Status(Code.UNSCHEDULABLE, reason)
 
 
 def unresolvable(reason: str, *helped_by: str) -> Status:
+    """Rejects a pod or a node in a way that preemption cannot resolve (upstream: UnschedulableAndUnresolvable).
+
+    Args:
+        reason: Appears in the pod's condition and events.
+        *helped_by: In `pre_enqueue` and `pre_filter`, the events that cause a retry, instead of the plugin's `events`.
+    """
     return Status(Code.UNRESOLVABLE, reason, helped_by=helped_by)
 
 
 def wait(timeout_s: float) -> Status:
-    """The result of `permit` that holds the pod until another status `allows` it. After the timeout, the pod is tried again."""
+    """Holds a pod in `permit` until another call of `permit` allows it.
+
+    Args:
+        timeout_s: After this many seconds, the pod returns to the queue. 0 means no limit.
+    """
     return Status(Code.WAIT, timeout_s=timeout_s)
 
 
 def allow(pods: Iterable[PodKey]) -> Status:
-    """The result of `permit` that lets this pod be bound, and also `pods`, which are held."""
+    """Approves a pod in `permit`, together with pods that wait.
+
+    Args:
+        pods: The keys of the waiting pods. Keys of other pods are ignored.
+    """
     return Status(Code.SUCCESS, allows=tuple(pods))
 
 
 def error(reason: str) -> Status:
+    """Fails the attempt because of a temporary problem. The pod is retried after a backoff.
+
+    Args:
+        reason: Appears in the pod's condition and in the log.
+    """
     return Status(Code.ERROR, reason)
 
 
 def normalize_to_max(scores: dict[Any, int], *, reverse: bool = False) -> None:
-    """Scales scores in place, so that the highest becomes 100. reverse: the lowest score is the best."""
+    """Scales scores in place, so that the highest becomes `MAX_NODE_SCORE`.
+
+    Args:
+        scores: The argument of `normalize_scores`.
+        reverse: Whether the lowest score is the best.
+    """
     top = max(scores.values(), default=0)
     for name, value in scores.items():
         share = value * MAX_NODE_SCORE // top if top else 0

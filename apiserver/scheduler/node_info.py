@@ -12,9 +12,19 @@ from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 
 class NodeInfo:
-    """allocatable, requested: CPU in millicores, other resources in whole units. scored: the pods' requests as used for scores.
+    """A node with its pods, including those that are still being bound. Plugins may keep it, but must not modify it.
 
-    pods_with_terms: those with affinity to other pods.
+    Attributes:
+        node: The Node object.
+        name: Its name.
+        labels: Its labels.
+        taints: Its `spec.taints`.
+        unschedulable: Whether it is cordoned.
+        allocatable: The resources for pods, by name: CPU in millicores, memory in bytes, others in whole units.
+        requested: The sum of its pods' requests, in the same units.
+        scored: The same sum with defaults for containers without requests, as scores use it.
+        pods: Its pods, by key.
+        pods_with_terms: Those of its pods that have affinity or anti-affinity to other pods.
     """
 
     __slots__ = (

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
+import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -30,12 +32,24 @@ def running(point: str, name: str) -> str:
     return f'running {point.title().replace("_", "")} plugin "{name}"'
 
 
+def describe_exception(name: str, method: Callable[..., Any], cause: Exception) -> str:
+    """The message for an exception of a plugin, with the last line that ran in the file of its method."""
+    message = f"plugin {name}: {type(cause).__name__}: {cause}"
+    code = getattr(inspect.unwrap(method), "__code__", None)
+    frames = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(cause.__traceback__)][1:]
+    own = [frame for frame in frames if code is not None and frame[0] == code.co_filename]
+    if not frames:  # the call itself has failed, for example because the method has other parameters
+        return message if code is None else f"{message} ({code.co_filename}:{code.co_firstlineno})"
+    file, line = (own or frames)[-1]
+    return f"{message} ({file}:{line})"
+
+
 def call_plugin(name: str, method: Callable[..., Any], *args: Any) -> Any:
     """Calls a method of a plugin. Raises PluginFailure."""
     try:
         return method(*args)
     except Exception as cause:
-        raise PluginFailure(f"plugin {name}: {type(cause).__name__}: {cause}") from cause
+        raise PluginFailure(describe_exception(name, method, cause)) from cause
 
 
 def call_for_status(name: str, method: Callable[..., Any], *args: Any) -> Status:
@@ -68,7 +82,7 @@ async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitab
         return error(f"plugin {name}: {method.__name__} took more than {limit_s:g} s")
     except Exception as cause:
         log.exception("plugin %s: %s", name, method.__name__)
-        return error(f"plugin {name}: {type(cause).__name__}: {cause}")
+        return error(describe_exception(name, method, cause))
     finally:
         timer.cancel()
     if isinstance(status, Status):
@@ -78,9 +92,12 @@ async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitab
     return error(f"plugin {name}: {method.__name__} returned {status!r}, which is no Status")
 
 
-def check_score(name: str, node_name: object, score: int) -> int:
-    """Returns the score. Raises PluginFailure if it is not between 0 and 100."""
-    if not isinstance(score, int) or not 0 <= score <= MAX_NODE_SCORE:
+def check_score(name: str, node_name: object, score: object) -> int:
+    """Returns the score. Raises PluginFailure if it is not an integer between 0 and 100."""
+    if not isinstance(score, int):
+        kind = type(score).__name__
+        raise PluginFailure(f"plugin {name}: score {score!r} of node {node_name} is a {kind}, but must be an int")
+    if not 0 <= score <= MAX_NODE_SCORE:
         raise PluginFailure(f"plugin {name}: score {score} of node {node_name} is not between 0 and 100")
     return score
 

@@ -56,10 +56,27 @@ def _claims(name: str, spec: dict[str, Any]) -> tuple[str, ...]:
 
 
 class PodInfo:
-    """scored: the requests as used for scores. owner, owner_kind: uid and kind of the pod's controller, or "".
+    """A pod with the fields that scheduling uses, parsed once. Plugins must not modify it.
 
-    claims: names of PersistentVolumeClaims. terms: of its affinity to other pods. selects: the label keys by which it selects
-    other pods.
+    Attributes:
+        pod: The Pod object.
+        key: Its namespace, name and uid.
+        labels: Its labels.
+        spec: Its `spec`.
+        priority: Its priority, or 0.
+        scheduler_name: The profile that schedules it.
+        node_name: Its node, or "".
+        requests: The resources that it requests, by name: CPU in millicores, memory in bytes, others in whole units.
+        scored: The same with defaults for containers without requests, as scores use it.
+        tolerations: Its `spec.tolerations`.
+        host_ports: The ports that it uses on its node.
+        claims: The names of its PersistentVolumeClaims.
+        owner: The uid of its controller, or "".
+        owner_kind: The kind of its controller, or "".
+        gates: Its `spec.schedulingGates`.
+        is_terminating: Whether it is being deleted.
+        terms: The terms of its affinity and anti-affinity to other pods.
+        selects: The label keys by which it selects other pods.
     """
 
     __slots__ = (

@@ -10,13 +10,10 @@ import importlib
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
+from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.framework import SUCCESS, Status
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, refusal_of
-
-POINTS = (
-    "use", "sign", "track", "pre_enqueue", "sort_key", "pre_filter", "filter", "post_filter", "pre_score", "score",
-    "reserve", "unreserve", "permit", "pre_bind", "bind", "post_bind", "prepare", "preempt", "close", "rules", "stale_nodes",
-)  # fmt: skip
+from apiserver.scheduler.plugin_checks import METHODS, find_problems
 
 BUILT_IN = "apiserver.scheduler.plugins."
 
@@ -28,7 +25,14 @@ class PluginError(ValueError):
 
 
 class WeightedPlugin(NamedTuple):
-    plugin: Any
+    """A plugin with the weight of its score.
+
+    Attributes:
+        plugin: A plugin, or its class, which is called without arguments.
+        weight: The factor of its scores, from 1 to 100.
+    """
+
+    plugin: Plugin | type[Plugin]
     weight: int = 1
 
 
@@ -49,12 +53,12 @@ class Profile:
         self._left_out = list(left_out)
         self.name = name
         self.plugins = list(plugins)
-        self.signed: Points = {point: [] for point in POINTS}
-        self.free: Points = {point: [] for point in POINTS}
-        self.points: Points = {point: [] for point in POINTS}
+        self.signed: Points = {point: [] for point in METHODS}
+        self.free: Points = {point: [] for point in METHODS}
+        self.points: Points = {point: [] for point in METHODS}
         self.weights: dict[str, int] = {}
         self.normalizers: dict[str, Callable[..., None]] = {}
-        self.is_built_in = all(type(plugin).__module__.startswith(BUILT_IN) for plugin, _ in self.plugins)
+        self.is_built_in = all(_is_built_in(plugin) for plugin, _ in self.plugins)
         for plugin, weight in self.plugins:
             self._add(plugin, weight)
         if len(self.points["sort_key"]) != 1:
@@ -62,13 +66,14 @@ class Profile:
         if not self.points["bind"]:
             raise PluginError(f"profile {name} needs a plugin with bind")
 
-    def _add(self, plugin: Any, weight: int) -> None:
+    def _add(self, plugin: object, weight: int) -> None:
         name = name_of(plugin)
         if name in self.weights:
             raise PluginError(f"plugin {name} is listed twice in profile {self.name}")
-        methods = {point: getattr(plugin, point) for point in POINTS if callable(getattr(plugin, point, None))}
-        if not methods:
-            raise PluginError(f"plugin {name} implements no extension point; known ones: {', '.join(POINTS)}")
+        problem = None if _is_built_in(plugin) else next(find_problems(plugin), None)
+        if problem is not None:
+            raise PluginError(f"plugin {name} {problem}")
+        methods = {point: getattr(plugin, point) for point in METHODS if callable(getattr(plugin, point, None))}
         if not 0 < weight <= 100:
             raise PluginError(f"plugin {name}: weight {weight} is not between 1 and 100")
         self.weights[name] = weight
@@ -77,8 +82,8 @@ class Profile:
                 continue
             self.points[point].append((name, method))
             (self.signed if "sign" in methods else self.free)[point].append((name, method))
-        if callable(getattr(plugin, "normalize_scores", None)):
-            self.normalizers[name] = plugin.normalize_scores
+        if "normalize_scores" in methods:
+            self.normalizers[name] = methods["normalize_scores"]
 
     def uses(self, name: str, point: str) -> bool:
         """Whether the profile uses a plugin at this extension point."""
@@ -117,7 +122,11 @@ class Profile:
         return list(events)
 
 
-def name_of(plugin: Any) -> str:
+def _is_built_in(plugin: object) -> bool:
+    return type(plugin).__module__.startswith(BUILT_IN)
+
+
+def name_of(plugin: object) -> str:
     """The plugin's name. Raises PluginError for an object that is not a plugin."""
     name = getattr(plugin, "name", None)
     if not isinstance(name, str) or not name:

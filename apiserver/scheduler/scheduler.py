@@ -28,7 +28,7 @@ from apiserver.scheduler.event_handlers import EventHandlers
 from apiserver.scheduler.evictions import evict
 from apiserver.scheduler.framework import SUCCESS, Code, Status, error
 from apiserver.scheduler.permits import Permits
-from apiserver.scheduler.plugin_calls import PluginFailure, call_async, call_for_status, call_plugin
+from apiserver.scheduler.plugin_calls import PluginFailure, call_async, call_for_status, call_plugin, describe_exception
 from apiserver.scheduler.plugins.default_preemption import nominate_best
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 from apiserver.scheduler.profile import PluginError, Profile
@@ -336,7 +336,7 @@ class Scheduler:
             try:
                 candidates = list(await method(queued.info, candidates)) if candidates else []
             except Exception as cause:
-                log.warning("pod %s: plugin %s: %s: %s", queued.info.name, name, type(cause).__name__, cause)
+                log.warning("pod %s: %s", queued.info.name, describe_exception(name, method, cause))
                 candidates = []
         nomination = nominate_best(candidates)._replace(candidates=()) if candidates else Nomination()
         self._park(queued, profile, decision._replace(nomination=nomination))

@@ -95,7 +95,10 @@ async def test_a_faulty_plugin_delays_only_the_pods_it_fails_for(api, client, ru
 @pytest.mark.parametrize(
     ("plugin", "message"),
     [
-        (type("Idle", (), {"name": "Idle"}), "plugin Idle implements no extension point; known ones: use, sign"),
+        (
+            type("Idle", (), {"name": "Idle"}),
+            "plugin Idle implements no extension point; known ones: pre_enqueue, sort_key",
+        ),
         (
             type("Nameless", (), {"filter": lambda *_: SUCCESS}),
             "is not a scheduler plugin: expected an object with a `name`",

@@ -8,22 +8,19 @@ from hypothesis import strategies as st
 
 from apiserver.scheduler import (
     SUCCESS,
-    Cache,
-    Decider,
-    Decision,
     PluginError,
     PodInfo,
-    Profile,
     SchedulerConfig,
     WeightedPlugin,
-    load_plugin,
     parse_config,
     unschedulable,
 )
-from apiserver.scheduler.cache import MIN_CHANGES
+from apiserver.scheduler.cache import MIN_CHANGES, Cache
 from apiserver.scheduler.candidates import Bucket
 from apiserver.scheduler.config import build_profiles
+from apiserver.scheduler.cycle import Decider, Decision
 from apiserver.scheduler.plugins import default_plugins
+from apiserver.scheduler.profile import Profile, load_plugin
 from tests.call_counter import CountedCalls
 
 

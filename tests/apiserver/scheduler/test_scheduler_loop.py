@@ -8,18 +8,8 @@ from typing import Any
 from apiserver.client import find_condition
 from apiserver.errors import StatusError
 from apiserver.objects.placement import BIND_COMPLETED, SELECTED_NODE
-from apiserver.scheduler import (
-    SUCCESS,
-    Code,
-    PodKey,
-    Scheduler,
-    SchedulerConfig,
-    Status,
-    allow,
-    key_of,
-    parse_config,
-    wait,
-)
+from apiserver.scheduler import SUCCESS, Code, PodKey, Scheduler, SchedulerConfig, Status, allow, parse_config, wait
+from apiserver.scheduler.pod_info import key_of
 from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
 from tests.call_counter import CountedCalls
 

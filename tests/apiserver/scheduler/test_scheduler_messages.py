@@ -6,8 +6,11 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler import Cache, Decider, PodInfo, Profile
+from apiserver.scheduler import PodInfo
+from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.cycle import Decider
 from apiserver.scheduler.plugins import default_plugins
+from apiserver.scheduler.profile import Profile
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

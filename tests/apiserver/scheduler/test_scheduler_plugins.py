@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler import SKIP, NodeInfo, PodInfo, Profile, WeightedPlugin, show_objects
+from apiserver.scheduler import SKIP, NodeInfo, PodInfo, WeightedPlugin
+from apiserver.scheduler.given_claims import show_objects
 from apiserver.scheduler.plugins import (
     DefaultBinder,
     ImageLocality,
@@ -24,6 +25,7 @@ from apiserver.scheduler.plugins import (
     SchedulingGates,
     TaintToleration,
 )
+from apiserver.scheduler.profile import Profile
 from tests.call_counter import CountedCalls
 
 

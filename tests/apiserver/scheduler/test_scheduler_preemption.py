@@ -6,8 +6,12 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler import Cache, Decider, Decision, PodInfo, Profile, show_objects
+from apiserver.scheduler import PodInfo
+from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.cycle import Decider, Decision
+from apiserver.scheduler.given_claims import show_objects
 from apiserver.scheduler.plugins import default_plugins
+from apiserver.scheduler.profile import Profile
 
 
 def pod(name: str, cpu: str = "1", priority: int = 0, start: str = "", **spec: Any) -> PodInfo:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from apiserver.scheduler import Cache, PodInfo, PodKey, SchedulingQueue
+from apiserver.scheduler import PodInfo, PodKey
+from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.queue import SchedulingQueue
 from tests.clocks import ManualClock
 
 

@@ -7,8 +7,12 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object
-from apiserver.scheduler import Cache, Decider, Decision, PodInfo, Profile, show_objects
+from apiserver.scheduler import PodInfo
+from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.cycle import Decider, Decision
+from apiserver.scheduler.given_claims import show_objects
 from apiserver.scheduler.plugins import default_plugins
+from apiserver.scheduler.profile import Profile
 
 BOUND = {"pv.kubernetes.io/bind-completed": "yes"}
 ZONE = "topology.kubernetes.io/zone"

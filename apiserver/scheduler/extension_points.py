@@ -1,0 +1,473 @@
+"""The extension points of the scheduling framework, as one Protocol each (upstream: the plugin interfaces of kube-scheduler).
+
+A plugin needs no base class. If it inherits from the protocols that it implements, type checkers verify each of its methods.
+Methods get their arguments by position.
+
+If a method raises an exception, times out or returns `error(reason)`, the attempt fails: the pod's condition names the plugin,
+and the pod is retried after a backoff. The methods below mention only the other outcomes, and the exceptions to this rule.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Collection, Hashable, Iterable, Sequence
+from typing import Any, Protocol
+
+from apiserver.client import InformerFactory
+from apiserver.scheduler.framework import CycleState, Status, Tracker
+from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.refusals import Candidate, Nomination, Refusals
+
+
+class NamedPlugin(Protocol):
+    """The base of all extension points.
+
+    Attributes:
+        name: Identifies the plugin in profiles and in messages. It must be unique in a profile.
+    """
+
+    name: str
+
+
+# -- the queue ----------------------------------------------------------------------------------------------------------
+
+
+class PreEnqueuePlugin(NamedPlugin, Protocol):
+    """Keeps pods out of the queue until they are ready to be scheduled, as SchedulingGates does."""
+
+    @abstractmethod
+    def pre_enqueue(self, pod: PodInfo, /) -> Status:
+        """Decides whether a pod may enter the queue.
+
+        Args:
+            pod: A pod without a node.
+
+        Returns:
+            `SUCCESS` admits the pod. `unschedulable(reason)` keeps it out until it is updated. `unresolvable(reason, *events)`
+            keeps it out until it is updated or one of the events occurs.
+        """
+
+
+class QueueSortPlugin(NamedPlugin, Protocol):
+    """Orders the queue. A profile has exactly one such plugin, so yours requires that PrioritySort is disabled."""
+
+    @abstractmethod
+    def sort_key(self, pod: PodInfo, added_s: float, /) -> tuple[Any, ...]:
+        """Computes the position of a pod in the queue.
+
+        Args:
+            pod: A pod that enters the queue.
+            added_s: When the pod was added, in seconds of a monotonic clock.
+
+        Returns:
+            A key. Pods with smaller keys are scheduled first. If the method fails, the pod comes first.
+        """
+
+
+# -- the scheduling cycle -----------------------------------------------------------------------------------------------
+
+
+class PreparePlugin(NamedPlugin, Protocol):
+    """Does I/O before the scheduling cycle, whose methods must not block. Kubernetes has no such extension point."""
+
+    @abstractmethod
+    async def prepare(self, pod: PodInfo, nodes: Sequence[NodeInfo], /) -> Status:
+        """Fetches what the plugin's other methods need, for example from another server. No other pod is scheduled meanwhile.
+
+        Args:
+            pod: The next pod to be scheduled.
+            nodes: The nodes that pass all filters so far. The method is not called if there are none.
+
+        Returns:
+            `SUCCESS` starts the scheduling cycle. Any other status fails the attempt.
+        """
+
+
+class PreFilterPlugin(NamedPlugin, Protocol):
+    """Checks a pod, or computes values for `filter`, once per scheduling cycle."""
+
+    @abstractmethod
+    def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo], /) -> Status:
+        """Runs before any node is filtered.
+
+        Args:
+            state: Values for later methods of this attempt. Use the plugin's name as the key.
+            pod: The pod that is being scheduled.
+            nodes: All nodes.
+
+        Returns:
+            `SUCCESS` continues. `SKIP` continues without this plugin's `filter`, unless the plugin is a `SignPlugin`.
+            `unschedulable(reason)` and `unresolvable(reason)` reject all nodes, with the meaning that they have in `filter`.
+        """
+
+
+class FilterPlugin(NamedPlugin, Protocol):
+    """Excludes the nodes on which a pod cannot run.
+
+    Example:
+        ```python
+        class NoSpotNodes(FilterPlugin):
+            name = "NoSpotNodes"
+
+            def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
+                return unresolvable("node(s) were spot instances") if "spot" in node.labels else SUCCESS
+        ```
+    """
+
+    @abstractmethod
+    def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo, /) -> Status:
+        """Decides whether a pod can run on a node.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that is being scheduled.
+            node: A node with its pods. During preemption, it is a copy without the possible victims.
+
+        Returns:
+            `SUCCESS` keeps the node. `unschedulable(reason)` excludes it, although preemption might help.
+            `unresolvable(reason)` excludes it, also from preemption. If no node is left, the pod's condition shows the reasons.
+        """
+
+
+class PostFilterPlugin(NamedPlugin, Protocol):
+    """Makes room for a pod that fits on no node, as DefaultPreemption does."""
+
+    @abstractmethod
+    def post_filter(self, state: CycleState, pod: PodInfo, refusals: Refusals, /) -> Nomination | None:
+        """Looks for a node on which the pod could run in a later attempt.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that fits on no node.
+            refusals: The status of each node, by name.
+
+        Returns:
+            `Nomination(node_name, victims)` nominates the node and deletes the victims; no further plugin is called.
+            `Nomination(reason=reason)` adds the reason to the pod's condition and continues with the next plugin.
+            None only continues.
+        """
+
+
+class PreemptPlugin(NamedPlugin, Protocol):
+    """Restricts where pods are preempted, as the `preemptVerb` of a scheduler extender does."""
+
+    @abstractmethod
+    async def preempt(self, pod: PodInfo, candidates: Sequence[Candidate], /) -> Sequence[Candidate]:
+        """Chooses among the candidates that `post_filter` has found.
+
+        Args:
+            pod: The pod that needs room.
+            candidates: The possible nodes, each with its victims.
+
+        Returns:
+            The acceptable candidates, of which the best is nominated. If there are none, or if the method fails, no pod is
+            preempted.
+        """
+
+
+class PreScorePlugin(NamedPlugin, Protocol):
+    """Computes values for `score` once per scheduling cycle. It is not called for a `SignPlugin`."""
+
+    @abstractmethod
+    def pre_score(self, state: CycleState, pod: PodInfo, nodes: Sequence[NodeInfo], /) -> Status:
+        """Runs before any node is scored.
+
+        Args:
+            state: Values for later methods of this attempt. Use the plugin's name as the key.
+            pod: The pod that is being scheduled.
+            nodes: The nodes that have passed all filters.
+
+        Returns:
+            `SUCCESS` continues. `SKIP` continues without this plugin's `score`. Any other status fails the attempt.
+        """
+
+
+class ScorePlugin(NamedPlugin, Protocol):
+    """Ranks the nodes that have passed all filters. The node with the highest weighted sum of scores is chosen.
+
+    Example:
+        ```python
+        class PreferEmpty(ScorePlugin):
+            name = "PreferEmpty"
+
+            def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
+                return 0 if node.pods else MAX_NODE_SCORE
+        ```
+    """
+
+    @abstractmethod
+    def score(self, state: CycleState, pod: PodInfo, node: NodeInfo, /) -> int:
+        """Rates a node for a pod.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that is being scheduled.
+            node: A node on which the pod can run.
+
+        Returns:
+            An integer from 0 (worst) to `MAX_NODE_SCORE` (best); a `NormalizeScorePlugin` may use any scale. A float, or a
+            final score outside the range, fails the attempt.
+        """
+
+
+class NormalizeScorePlugin(ScorePlugin, Protocol):
+    """Scales its scores once all of them are known (upstream: ScoreExtensions)."""
+
+    @abstractmethod
+    def normalize_scores(self, state: CycleState, pod: PodInfo, scores: dict[Any, int], /) -> None:
+        """Changes the scores in place to integers from 0 to `MAX_NODE_SCORE`, for example with `normalize_to_max`.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that is being scheduled.
+            scores: This plugin's scores by node name. A `SignPlugin` gets one entry for each distinct score instead.
+        """
+
+
+class ReservePlugin(NamedPlugin, Protocol):
+    """Claims resources for a pod before it is bound, so that the following pods do not get them too."""
+
+    @abstractmethod
+    def reserve(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
+        """Records in the plugin that the pod uses a node.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that is being scheduled.
+            node_name: The chosen node.
+
+        Returns:
+            `SUCCESS` continues. `SKIP` continues without this plugin's `pre_bind`. `unschedulable(reason)` gives the node up:
+            every `unreserve` is called, and the pod returns to the queue.
+        """
+
+
+class UnreservePlugin(NamedPlugin, Protocol):
+    """Undoes `reserve` or `permit` (upstream: the second method of ReservePlugin)."""
+
+    @abstractmethod
+    def unreserve(self, state: CycleState, pod: PodInfo, node_name: str, /) -> None:
+        """Releases what the plugin holds for a pod that will not be bound. An exception is only logged.
+
+        Plugins are called in reverse order, even those whose `reserve` has not run, so the method must be idempotent.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that returns to the queue.
+            node_name: The node that had been chosen.
+        """
+
+
+class PermitPlugin(NamedPlugin, Protocol):
+    """Approves, denies or delays the binding of a pod, for example for gang scheduling."""
+
+    @abstractmethod
+    def permit(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
+        """Decides whether the pod may be bound now.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that is being scheduled.
+            node_name: The chosen node.
+
+        Returns:
+            `SUCCESS` approves. `allow(pods)` approves this pod and the waiting `pods`. `unschedulable(reason)` denies: every
+            `unreserve` is called, and the pod returns to the queue. `wait(timeout_s)` holds the pod on its node until it is
+            allowed, and denies after the timeout.
+        """
+
+
+# -- the binding cycle, which runs while the next pods are scheduled ----------------------------------------------------
+
+
+class PreBindPlugin(NamedPlugin, Protocol):
+    """Does what must be complete before a pod is bound, such as provisioning a volume."""
+
+    @abstractmethod
+    async def pre_bind(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
+        """Prepares the node for the pod.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that is being bound.
+            node_name: The chosen node.
+
+        Returns:
+            `SUCCESS` continues. After any other status, every `unreserve` is called, and the pod returns to the queue.
+        """
+
+
+class BindPlugin(NamedPlugin, Protocol):
+    """Binds pods. Plugins are called in the order of the profile, so yours requires that DefaultBinder is disabled."""
+
+    @abstractmethod
+    async def bind(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
+        """Assigns the pod to the node in the API server.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that is being bound.
+            node_name: The chosen node.
+
+        Returns:
+            `SUCCESS` means that the pod is bound. `SKIP` leaves it to the next plugin. After any other status, every
+            `unreserve` is called, and the pod returns to the queue.
+        """
+
+
+class PostBindPlugin(NamedPlugin, Protocol):
+    """Is notified of each bound pod."""
+
+    @abstractmethod
+    async def post_bind(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
+        """Cleans up after a successful binding.
+
+        Args:
+            state: The values of this attempt.
+            pod: The pod that was bound.
+            node_name: Its node.
+
+        Returns:
+            Any status. The pod stays bound, even if the method fails.
+        """
+
+
+# -- optional additions to an extension point ---------------------------------------------------------------------------
+
+
+class EnqueueExtensions(NamedPlugin, Protocol):
+    """Limits when a pod that this plugin has rejected is retried. Without it, any cluster event causes a retry.
+
+    Attributes:
+        events: The events that may make such a pod schedulable, such as "Node/Add", "Pod/Delete" or
+            "storage.k8s.io/v1/storageclasses/Update".
+    """
+
+    events: Sequence[str]
+
+
+class QueueingHintPlugin(EnqueueExtensions, Protocol):
+    """Ignores events that cannot help any pod (upstream: QueueingHintFn)."""
+
+    @abstractmethod
+    def may_help(self, event: str, /, *objects: dict[str, Any]) -> bool:
+        """Examines a change of an object other than a node or a pod.
+
+        Args:
+            event: One of `events`.
+            *objects: The old and the new version of an updated object, or the only version of any other.
+
+        Returns:
+            True retries the pods that wait for this event. False leaves them waiting.
+        """
+
+
+class InformerPlugin(NamedPlugin, Protocol):
+    """Reads objects other than nodes and pods (upstream: SharedInformerFactory of the framework's Handle)."""
+
+    @abstractmethod
+    def use(self, informers: InformerFactory, /) -> None:
+        """Requests informers, once. They are synced before the first pod is scheduled. An exception stops the scheduler.
+
+        Args:
+            informers: The scheduler's shared informers.
+        """
+
+
+class ClosablePlugin(NamedPlugin, Protocol):
+    """Owns connections or tasks (upstream: a plugin that implements io.Closer)."""
+
+    @abstractmethod
+    async def close(self) -> None:
+        """Releases them when the scheduler stops. An exception is only logged."""
+
+
+class SignPlugin(NamedPlugin, Protocol):
+    """Lets the scheduler cache the results of `filter` and `score` for equal pods, until the node changes."""
+
+    @abstractmethod
+    def sign(self, pod: PodInfo, /) -> Hashable:
+        """Computes the signature of a pod. Pods with equal signatures share one `state` in `filter` and `score`.
+
+        Args:
+            pod: The pod that is being scheduled.
+
+        Returns:
+            Everything that the results depend on, besides the node and its pods.
+        """
+
+
+class StaleNodesPlugin(SignPlugin, Protocol):
+    """Invalidates cached results that depend on other objects, such as the devices of a node."""
+
+    @abstractmethod
+    def stale_nodes(self) -> Iterable[str]:
+        """Runs before cached results are used.
+
+        Returns:
+            The names of the nodes whose results have changed since the last call.
+        """
+
+
+class RuleCountPlugin(SignPlugin, Protocol):
+    """Announces an expensive `filter`, so that other tasks can run between nodes. Profiles of built-in plugins use this."""
+
+    @abstractmethod
+    def rules(self, pod: PodInfo, /) -> int:
+        """Estimates the cost of `filter`.
+
+        Args:
+            pod: The pod that is being scheduled.
+
+        Returns:
+            The number of rules that are compared with each node.
+        """
+
+
+class TrackPlugin(SignPlugin, Protocol):
+    """Replaces `filter` and `score` if the results for a node depend on other nodes, as in PodTopologySpread."""
+
+    @abstractmethod
+    def track(self, pod: PodInfo, topology_keys: Iterable[str], /) -> Tracker | None:
+        """Starts to keep statistics for all pods with this pod's signature.
+
+        Args:
+            pod: One of these pods.
+            topology_keys: The topology keys in the affinity terms of all pods that have a node.
+
+        Returns:
+            A tracker that filters and scores nodes for these pods, or None if the plugin ignores them.
+        """
+
+
+Plugin = (
+    PreEnqueuePlugin
+    | QueueSortPlugin
+    | PreparePlugin
+    | PreFilterPlugin
+    | FilterPlugin
+    | PostFilterPlugin
+    | PreemptPlugin
+    | PreScorePlugin
+    | ScorePlugin
+    | TrackPlugin
+    | ReservePlugin
+    | UnreservePlugin
+    | PermitPlugin
+    | PreBindPlugin
+    | BindPlugin
+    | PostBindPlugin
+)
+"""An object that implements at least one extension point."""
+
+Addition = (
+    NormalizeScorePlugin
+    | QueueingHintPlugin
+    | InformerPlugin
+    | ClosablePlugin
+    | SignPlugin
+    | StaleNodesPlugin
+    | RuleCountPlugin
+)
+"""The protocols whose methods have an effect only together with an extension point."""

@@ -1,0 +1,56 @@
+"""Validates plugins against the protocols of extension_points.py, so that no method is silently ignored."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator
+from difflib import get_close_matches
+from typing import Any, get_args
+
+from apiserver.scheduler.extension_points import Addition, Plugin
+
+
+def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
+    """The methods that the protocols of a union declare themselves, by name."""
+    members = (member for protocol in get_args(protocols) for member in vars(protocol).items())
+    return {name: method for name, method in members if getattr(method, "__isabstractmethod__", False)}
+
+
+EXTENSION_POINTS = _declared_methods(Plugin)
+METHODS = EXTENSION_POINTS | _declared_methods(Addition)
+
+NEEDS = {"normalize_scores": "score", "track": "sign", "may_help": "events"}
+"""Methods that are never called unless the plugin has another attribute too."""
+
+OTHER_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}
+"""Names that authors may know from Kubernetes, in lower case and without underscores."""
+
+MIN_SIMILARITY = 0.81
+"""Just above the similarity of "store" and "score", which are different words."""
+
+
+def find_problems(plugin: object) -> Iterator[str]:
+    """Yields the reasons why the scheduler would not call a plugin as its author expects, the most specific first."""
+    present = [name for name in METHODS if callable(getattr(plugin, name, None))]
+    for name in dir(type(plugin)):
+        if name.startswith("_") or name in METHODS or not inspect.isroutine(getattr(type(plugin), name, None)):
+            continue
+        meant = _find_similar(name)
+        if meant is not None and meant not in present:
+            yield f"has a method {name!r}, which is never called; did you mean {meant!r}? If it is a helper, name it '_{name}'"
+    for name in present:
+        if inspect.iscoroutinefunction(getattr(plugin, name)) and not inspect.iscoroutinefunction(METHODS[name]):
+            yield f"has an async method {name!r}, which must be a plain one; do I/O in 'prepare'"
+        if name in NEEDS and not hasattr(plugin, NEEDS[name]):
+            yield f"has a method {name!r}, which is never called without {NEEDS[name]!r}"
+    if EXTENSION_POINTS.keys().isdisjoint(present):
+        yield f"implements no extension point; known ones: {', '.join(EXTENSION_POINTS)}"
+
+
+def _find_similar(name: str) -> str | None:
+    """The known method that differs from this name only in case, underscores, the order of letters, or a typo."""
+    known = {method.replace("_", ""): method for method in METHODS} | OTHER_NAMES
+    letters = name.replace("_", "").lower()
+    similar = [each for each in known if sorted(each) == sorted(letters)]
+    similar = similar or get_close_matches(letters, known, n=1, cutoff=MIN_SIMILARITY)
+    return known[similar[0]] if similar else None

@@ -12,6 +12,13 @@ KUBERNETES_VERSION = "1.37.1"
 """The version whose API and behaviour are served. All other places take it from here, and a test checks the documentation."""
 KUBERNETES_MINOR = int(KUBERNETES_VERSION.split(".")[1])
 
+AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC"]
+"""A value of kube-apiserver's --authorization-mode."""
+Runtime = Literal["simulated", "process", "cri"]
+"""How pods run: they only have a status, they are processes of this host, or they are containers of real images."""
+Cloud = Literal["simulated", "none"]
+"""What gives Services of type LoadBalancer an address in a cluster with simulated nodes."""
+
 
 class AccessConfig(NamedTuple):
     """TLS, authentication and authorization.
@@ -50,7 +57,7 @@ class AccessConfig(NamedTuple):
         tuple[str, ...], Flag("Headers in which they give the user's uid, separated by commas.", LIST)
     ] = ("X-Remote-Uid",)
     authorization_modes: Annotated[
-        tuple[str, ...],
+        tuple[AuthorizationMode, ...],
         Flag(
             "Authorization modes, separated by commas: AlwaysAllow, AlwaysDeny, Node, RBAC.",
             LIST,

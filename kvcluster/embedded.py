@@ -41,6 +41,7 @@ from kvcluster.client import (
     RangeResult,
     UnaryCalls,
     WatchBatch,
+    Watcher,
     WatchQueue,
     codec,
     error_of,
@@ -326,8 +327,8 @@ class EmbeddedClient(UnaryCalls):
             watcher.fail(error)
 
 
-class EmbeddedWatcher:
-    """An open watch (interface.Watcher) and an EventReceiver of the hub. Created by `EmbeddedClient.watch`."""
+class EmbeddedWatcher(Watcher):
+    """An open watch and an EventReceiver of the hub. Created by `EmbeddedClient.watch`."""
 
     def __init__(
         self,

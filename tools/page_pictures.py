@@ -90,7 +90,7 @@ class Studio:
 @contextmanager
 def open_studio(browser: Browser, folder: Path, nodes: int) -> Iterator[Studio]:
     thread = LoopThread("the cluster")
-    cluster = AsyncLocalCluster(nodes=nodes, replicas=3, seed=1)
+    cluster = AsyncLocalCluster(nodes=nodes, members=3, seed=1)
     thread.run(cluster.start)
     thread.run(cluster.wait_ready)
     yield Studio(browser, cluster, thread, folder)

@@ -27,7 +27,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from types import UnionType
-from typing import Any, NamedTuple, Union, get_args, get_origin
+from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
 from aiohttp import web
 
@@ -79,7 +79,10 @@ def _fits(value: object, hint: Any) -> bool:
 
 def call_method(method: Method, arguments: dict[str, Any]) -> Any:
     """Raises ValueError for an argument that the method does not have, that has another type, or that is missing."""
-    known = list_arguments(method.signature)
+    hints = list_arguments(method.signature)
+    known = {
+        name: str if get_origin(hint) is Literal else hint for name, hint in hints.items()
+    }  # methods check the value
     for name, value in arguments.items():
         if name not in known:
             raise ValueError(f"there is no argument {name!r}; there are: {', '.join(known) or 'none'}")

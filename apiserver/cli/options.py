@@ -5,7 +5,7 @@ from typing import Annotated, NamedTuple
 
 import typer
 
-from apiserver.config import ApiServerConfig
+from apiserver.config import ApiServerConfig, Cloud, Runtime
 from kvcluster.configuration.settings import LIST, Flag
 
 RUNTIMES = (
@@ -18,7 +18,7 @@ RUNTIMES = (
 class RuntimeOptions(NamedTuple):
     """How the pods of a cluster run."""
 
-    kind: Annotated[str, Flag(RUNTIMES, name="runtime")] = "simulated"
+    kind: Annotated[Runtime, Flag(RUNTIMES, name="runtime")] = "simulated"
     socket: Annotated[
         Path | None,
         Flag(
@@ -32,7 +32,9 @@ class RuntimeOptions(NamedTuple):
         """As in apiserver.cluster.runtimes. Raises typer.BadParameter."""
         if self.socket is not None and self.kind != "cri":
             raise typer.BadParameter("--runtime-socket is for --runtime cri")
-        return self.kind if self.socket is None else f"{self.kind}:{self.socket.absolute()}"
+        from apiserver.cluster import name_runtime  # here, because --help loads no cluster
+
+        return name_runtime(self.kind, self.socket)
 
 
 class SchedulerOptions(NamedTuple):
@@ -60,7 +62,7 @@ class UpOptions(NamedTuple):
         ),
     ] = ()
     runtime: RuntimeOptions = RuntimeOptions()
-    replicas: Annotated[int, Flag("Number of members of the etcd-compatible store: 1 or 3.")] = 1
+    members: Annotated[int, Flag("Number of members of the etcd-compatible store: 1 or 3.", alias="replicas")] = 1
     processes: Annotated[bool, Flag("Run each part as a process of its own.")] = False
     data_dir: Annotated[
         Path | None,
@@ -100,7 +102,7 @@ class UpOptions(NamedTuple):
         Flag('Controllers to run, separated by commas: "*" is all of them, "-NAME" leaves one out, "" is none.', LIST),
     ] = ("*",)
     cloud: Annotated[
-        str,
+        Cloud,
         Flag(
             "What gives Services of type LoadBalancer an address if the nodes are simulated: simulated, or none. Real nodes have "
             "the cloud of this machine."

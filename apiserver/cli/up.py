@@ -85,8 +85,8 @@ def _build(
     options: UpOptions, runtime: str, folder: Path, clock: SteerableClock | None
 ) -> AsyncLocalCluster | SupervisedCluster:
     """Creates the cluster, in this process or as several processes. folder: for the store's unix sockets."""
-    if options.replicas not in (1, 3):
-        raise UsageError(f"--replicas {options.replicas}: the store has 1 member or 3")
+    if options.members not in (1, 3):
+        raise UsageError(f"--members {options.members}: the store has 1 member or 3")
     server = with_tls(options.server)
     if runtime != "simulated" and server.service_networks != ApiServerConfig().service_networks:
         raise UsageError(
@@ -97,9 +97,9 @@ def _build(
     port = _choose_port(options)
     if not options.has_processes:
         return AsyncLocalCluster(
-            nodes=options.node_count, devices=options.devices, runtime=runtime, replicas=options.replicas,
-            host=server.host, port=port,
-            store_port=options.store_port, store_folder=folder, scheduler=None if options.is_idle else config,
+            nodes=options.node_count, devices=options.devices, members=options.members,
+            runtime=options.runtime.kind, runtime_socket=options.runtime.socket, host=server.host, port=port,
+            store_port=options.store_port, socket_dir=folder, scheduler=None if options.is_idle else config,
             access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
             seed=options.seed, server=server,
             snapshot=options.from_snapshot, tune_gc=True,
@@ -108,10 +108,10 @@ def _build(
         nodes=options.node_count,
         devices=options.devices,
         runtime=runtime,
-        replicas=options.replicas,
+        members=options.members,
         port=port,
         store_port=options.store_port,
-        store_folder=folder,
+        socket_dir=folder,
         scheduler_args=None if options.is_idle else arguments_of(options.scheduler),
         server=server._replace(access=access),
         controllers=options.controllers,

@@ -19,7 +19,15 @@ A controller has informers whose handlers put keys into a work queue, and worker
 
 from typing import TYPE_CHECKING
 
-from apiserver.client.client import INITIAL_EVENTS_END, Client, Object, Objects, WatchEvent, WatchStream
+from apiserver.client.client import (
+    INITIAL_EVENTS_END,
+    Client,
+    Object,
+    Objects,
+    PropagationPolicy,
+    WatchEvent,
+    WatchStream,
+)
 from apiserver.client.discovery import Discovery, ServedResource, discover
 from apiserver.client.events import EventRecorder, reference_to
 from apiserver.client.informer import Informer, InformerFactory, Store
@@ -49,7 +57,7 @@ __all__ = [
     "Discovery", "EventRecorder", "find_condition", "find_parts", "HttpTransport", "Informer", "InformerFactory",
     "is_deleting", "is_finished", "is_kustomization", "is_mirror", "is_model", "is_ready", "key_of", "Kubeconfig",
     "KubeconfigError", "LeaderElector", "LineStream", "load_kubeconfig", "load_manifests", "LoopClock", "ManifestError",
-    "Manifests", "Model", "Object", "Objects", "path_of", "QueueClosedError", "read_manifest",
+    "Manifests", "Model", "Object", "Objects", "path_of", "PropagationPolicy", "QueueClosedError", "read_manifest",
     "reference_to", "Reflector", "resource_name", "ResourceLike", "ResourceName", "ServedResource",
     "ServerUnreachableError", "split_key", "Store", "TimerClock", "TimerHandle", "Transport", "WatchEvent",
     "WatchStream", "WorkQueue",

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple, Self
 
 import orjson
 
@@ -28,6 +28,10 @@ from apiserver.objects.meta import Object
 
 Objects = list[dict[str, Any]]
 Named = ResourceLike | str
+PatchType = Literal["json", "merge", "strategic", "apply"]
+PropagationPolicy = Literal["", "Background", "Foreground", "Orphan"]
+"""What happens to the dependents of a deleted object. "" is the default of its resource."""
+HttpMethod = Literal["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 
 PATCH_MEDIA_TYPES = {
     "json": "application/json-patch+json",
@@ -49,19 +53,25 @@ INITIAL_EVENTS_END = "k8s.io/initial-events-end"
 class WatchEvent(NamedTuple):
     """An event of a watch. type: ADDED, MODIFIED, DELETED or BOOKMARK. An ERROR event is raised as StatusError instead."""
 
-    type: str
+    type: Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]
     object: Object
 
 
 class WatchStream:
     """An open watch: `async for event in stream`, also in several loops, one after the other. It ends when the server ends it.
 
-    `close` may be called at any time.
+    `async with await client.watch(…) as stream` closes it at the end of the block. `close` may be called at any time.
     """
 
     def __init__(self, stream: LineStream) -> None:
         self._stream = stream
         self._events = self._read()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
     def __aiter__(self) -> AsyncIterator[WatchEvent]:
         return self._events
@@ -156,7 +166,7 @@ class Client:
         limit: int = 0,
         continue_token: str = "",
         resource_version: str = "",
-        resource_version_match: str = "",
+        resource_version_match: Literal["", "Exact", "NotOlderThan"] = "",
         metadata_only: bool = False,
     ) -> Object:
         """The List object as the server sends it: `items`, and `metadata` with resourceVersion and continue.
@@ -251,7 +261,9 @@ class Client:
         accept = (("Accept", f"{_PARTIAL},application/json"),) if metadata_only else ()
         return WatchStream(await self._stream(path_of(resource, namespace), query, accept))
 
-    async def raw(self, path: str, *, method: str = "GET", accept: str = "", query: Mapping[str, str] = {}) -> Object:
+    async def raw(
+        self, path: str, *, method: HttpMethod = "GET", accept: str = "", query: Mapping[str, str] = {}
+    ) -> Object:
         """A request for any path with a JSON response: "/version", "/apis", "/api/v1".
 
         method: of HTTP. accept: the media type of the response. query: empty values are left out.
@@ -298,7 +310,7 @@ class Client:
         patch: Any,
         namespace: str | None = None,
         *,
-        patch_type: str = "merge",
+        patch_type: PatchType = "merge",
         subresource: str = "",
         field_manager: str = "",
         force: bool = False,
@@ -345,7 +357,13 @@ class Client:
         )
 
     async def patch_status(
-        self, resource: Named, name: str, patch: Any, namespace: str | None = None, *, patch_type: str = "strategic"
+        self,
+        resource: Named,
+        name: str,
+        patch: Any,
+        namespace: str | None = None,
+        *,
+        patch_type: PatchType = "strategic",
     ) -> Object:
         """Changes the status of an object, as `patch` does with patch_type."""
         return await self.patch(resource, name, patch, namespace, patch_type=patch_type, subresource="status")
@@ -359,7 +377,7 @@ class Client:
         grace_period_s: int | None = None,
         uid: str = "",
         resource_version: str = "",
-        propagation_policy: str = "",
+        propagation_policy: PropagationPolicy = "",
     ) -> Object:
         """Deletes an object. Returns a Status; or the object, if finalizers or a grace period delay its deletion.
 
@@ -376,7 +394,7 @@ class Client:
         label_selector: str = "",
         field_selector: str = "",
         grace_period_s: int | None = None,
-        propagation_policy: str = "",
+        propagation_policy: PropagationPolicy = "",
     ) -> Object:
         """Deletes all objects that the selectors match; without selectors, all of the namespace. Returns their List."""
         query = _pairs(labelSelector=label_selector, fieldSelector=field_selector)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.cluster.records import Records
-    from apiserver.cluster.runtimes import check_cloud, check_runtime, protect
+    from apiserver.cluster.runtimes import check_cloud, check_runtime, name_runtime, protect
     from apiserver.cluster.secret_address import HOST, SecretAddress
     from apiserver.cluster.system_pods import keep_system_pods
     from apiserver.cluster.threaded import LocalCluster
@@ -39,7 +39,7 @@ else:
         processes=["ProcessFailed", "SupervisedCluster"],
         real_nodes=["RealNodes"],
         records=["Records"],
-        runtimes=["check_cloud", "check_runtime", "protect"],
+        runtimes=["check_cloud", "check_runtime", "name_runtime", "protect"],
         secret_address=["HOST", "SecretAddress"],
         system_pods=["keep_system_pods"],
         threaded=["LocalCluster"],

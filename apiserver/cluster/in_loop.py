@@ -18,17 +18,17 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast
 
 from apiserver.client import Client, LoopClock, TimerClock
 from apiserver.cluster.components import Component, Components
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.objects import WAIT_S, ObjectCommands
 from apiserver.cluster.records import Records
-from apiserver.cluster.runtimes import check_cloud, check_runtime, choose_parts, protect
+from apiserver.cluster.runtimes import check_cloud, check_runtime, choose_parts, name_runtime, protect
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.cluster.waiting import wait_nodes
-from apiserver.config import AccessConfig, ApiServerConfig
+from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
 from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, Machine, try_devices
@@ -40,6 +40,7 @@ from apiserver.server.http import Request, Response, Serve
 from apiserver.server.traffic import Traffic
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
+from kvcluster.configuration.settings import split_list
 from kvcluster.process.user_files import read_file
 from kvcluster.timing.steerable_clock import SteerableClock, Time, find_clock
 
@@ -74,57 +75,60 @@ class AsyncLocalCluster:
         time: Time = "real",
         seed: int | None = None,
         devices: Devices = (),
-        runtime: str = "simulated",
-        replicas: int = 1,
+        runtime: Runtime = "simulated",
+        runtime_socket: str | Path | None = None,
+        members: int = 1,
         host: str = "127.0.0.1",
         port: int = 0,
         store_port: int | None = None,
-        store_folder: Path | None = None,
-        snapshot: Path | None = None,
+        socket_dir: str | Path | None = None,
+        snapshot: str | Path | None = None,
         etcd_servers: Sequence[str] = (),
         scheduler: SchedulerConfig | None = SchedulerConfig(),
         controllers: Iterable[str | type[Controller]] | None = ("*",),
-        cloud: str = "simulated",
+        cloud: Cloud = "simulated",
         tls: bool = False,
-        authorization: str = "",
+        authorization: Literal["", AuthorizationMode, "Node,RBAC"] = "",
         access: AccessConfig = AccessConfig(),
         server: ApiServerConfig = ApiServerConfig(),
         tune_gc: bool = False,
     ) -> None:
         """All arguments are optional.
 
-        nodes          number of nodes
-        time           "real"; "manual": it passes only by `advance`; "auto": waiting times are skipped. AsyncLocalCluster only
-                       takes "real", or the SteerableClock of its event loop
-        seed           gives the same uids, names, addresses and placements in every run; None: random
-        devices        of every simulated node: a preset such as "h100", a file, objects, or several of these (docs/devices.md)
-        runtime        how pods run: "simulated", or as programs, "process" or "cri" (docs/nodes.md)
-        replicas       number of members of the store, 1 or 3
-        host           address at which the API server listens
-        port           of the API server; 0: any free port
-        store_port     of the store's first member; 0: any free port; None: no port. With `tls` or `authorization`, clients need a
-                       certificate there: `store_tls` names the files
-        store_folder   for the store's unix sockets (store.sock for the first member), which only this user can open
-        snapshot       a backup of etcd or of this store that the store begins with, also one of a real cluster
-        etcd_servers   URLs of an existing etcd v3 to use instead of a store of its own; `replicas` is then ignored
-        scheduler      its configuration; None: no scheduler, so that another (such as a real one) can take its place
-        controllers    names, as for kube-controller-manager's --controllers, and subclasses of Controller; None: no controllers
-        cloud          "simulated": Services of type LoadBalancer get an address if the nodes are simulated; "none": they wait
-        tls            serve HTTPS, with a certificate that is generated at the start; a short form of `access`
-        authorization  a mode such as "RBAC"; a short form of `access`. It implies TLS, because kubectl sends no credentials over
-                       plain HTTP
-        access         all settings of access control. By default the server speaks plain HTTP, and everybody may do everything
-        server         settings of the API server that have no argument here, such as its audit log
-        tune_gc        for thousands of pods: tunes the garbage collector of the whole process until the cluster stops. Long-lived
-                       objects are frozen (gc.freeze), also the caller's, whose reference cycles are not freed meanwhile. Ignored
-                       with `etcd_servers`
+        nodes           number of nodes
+        time            "real"; "manual": it passes only by `advance`; "auto": waiting times are skipped. AsyncLocalCluster only
+                        takes "real", or the SteerableClock of its event loop
+        seed            gives the same uids, names, addresses and placements in every run; None: random
+        devices         of every simulated node: a preset such as "h100", a file, objects, or several of these (docs/devices.md)
+        runtime         how pods run: "simulated", or as programs, "process" or "cri" (docs/nodes.md)
+        runtime_socket  the unix socket of a running container runtime, for "cri"; None: the cluster starts containerd
+        members         number of members of the store, 1 or 3
+        host            address at which the API server listens
+        port            of the API server; 0: any free port
+        store_port      of the store's first member; 0: any free port; None: no port. With `tls` or `authorization`, clients need
+                        a certificate there: `store_tls` names the files
+        socket_dir      for the store's unix sockets (store.sock for the first member), which only this user can open
+        snapshot        a backup of etcd or of this store that the store begins with, also one of a real cluster
+        etcd_servers    URLs of an existing etcd v3 to use instead of a store of its own; `members` is then ignored
+        scheduler       its configuration; None: no scheduler, so that another (such as a real one) can take its place
+        controllers     names, as for kube-controller-manager's --controllers, and subclasses of Controller; None: no controllers
+        cloud           "simulated": Services of type LoadBalancer get an address if the nodes are simulated; "none": they wait
+        tls             serve HTTPS, with a certificate that is generated at the start; a short form of `access`
+        authorization   a mode such as "RBAC"; a short form of `access`. It implies TLS, because kubectl sends no credentials over
+                        plain HTTP
+        access          all settings of access control. By default the server speaks plain HTTP, and everybody may do everything
+        server          settings of the API server that have no argument here, such as its audit log
+        tune_gc         for thousands of pods: tunes the garbage collector of the whole process until the cluster stops.
+                        Long-lived objects are frozen (gc.freeze), also the caller's, whose reference cycles are not freed
+                        meanwhile. Ignored with `etcd_servers`
 
         Raises TypeError and ValueError for an argument that does not exist or cannot be used.
         """
         if tls or authorization:
             access = access._replace(tls=True)
         if authorization:
-            access = access._replace(authorization_modes=tuple(mode.strip() for mode in authorization.split(",")))
+            modes = cast(tuple[AuthorizationMode, ...], split_list(authorization))  # the API server validates them
+            access = access._replace(authorization_modes=modes)
         self._access = protect(access, runtime)
         self._server_config = server
         self._nodes = nodes
@@ -133,11 +137,12 @@ class AsyncLocalCluster:
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
             )
         self._devices = DeviceSource(devices)
-        self._runtime = check_runtime(runtime)
-        self._replicas = replicas
+        self._runtime = check_runtime(name_runtime(runtime, runtime_socket))
+        self._member_count = members
         self._tune_gc = tune_gc
         self._host, self._port = host, port
-        self._store_port, self._store_folder = store_port, store_folder
+        self._store_port = store_port
+        self._socket_dir = None if socket_dir is None else Path(socket_dir)
         self._store_access: StoreAccess | None = None
         self._snapshot = snapshot
         self._etcd_servers = list(etcd_servers)
@@ -303,9 +308,9 @@ class AsyncLocalCluster:
         from kvcluster import AsyncCluster
 
         # One member has nobody to send heartbeats to. Ticks are most of what an idle cluster costs.
-        tick_ms, election_ticks = (100, 2) if self._replicas == 1 else (20, 10)
+        tick_ms, election_ticks = (100, 2) if self._member_count == 1 else (20, 10)
         self._store = AsyncCluster(
-            members=self._replicas,
+            members=self._member_count,
             tick_ms=tick_ms,
             election_ticks=election_ticks,
             time=self._steerable or "real",
@@ -319,7 +324,7 @@ class AsyncLocalCluster:
             await self._store.snapshots.load(check_hash(read_file(self._snapshot)))
             await self._store.faults.free_quota()  # a backup has the alarms of its cluster
         access = self._store_access = StoreAccess(
-            self._replicas, self._store_folder, self._store_port, is_secured=not self._access.is_open
+            self._member_count, self._socket_dir, self._store_port, is_secured=not self._access.is_open
         )
         self.store_urls = [
             await self._store.listen(member, path=str(path)) for member, path in enumerate(access.sockets)

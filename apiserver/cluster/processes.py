@@ -1,6 +1,6 @@
 """A whole cluster as separate processes, started and supervised by this one.
 
-    kvcluster serve × replicas   ◀── unix sockets ── apiserver serve ◀── HTTP ── apiserver scheduler | controllers | nodes
+    kvcluster serve × members   ◀── unix sockets ── apiserver serve ◀── HTTP ── apiserver scheduler | controllers | nodes
 
 Each process runs this Python interpreter in a session of its own. They are ended in reverse order, with SIGTERM and after
 GRACE_S with SIGKILL, and also end when this process is killed (process/child.py). A scheduler, controllers or nodes that end
@@ -27,7 +27,7 @@ from apiserver.cluster.components import keep_running
 from apiserver.cluster.control import COMPONENTS, Control, call, pass_on, serve_control
 from apiserver.cluster.runtimes import check_cloud, check_runtime, choose_parts
 from apiserver.cluster.store_access import HOST, StoreAccess
-from apiserver.config import ApiServerConfig
+from apiserver.config import ApiServerConfig, Cloud
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.meta import decode_json
@@ -110,7 +110,7 @@ async def _log_alarms(store: ProcessCluster) -> None:
 class SupervisedCluster:
     """A cluster of processes, with the same url, store_urls, store_tls, client(), start and stop as AsyncLocalCluster.
 
-    store_folder    as in AsyncLocalCluster; the unix sockets always exist, because the API server uses them
+    socket_dir      as in AsyncLocalCluster; the unix sockets always exist, because the API server uses them
     scheduler_args  for `apiserver scheduler`; None: there is none
     server          settings of the API server; its port is `port`
     data_dir        where the store keeps its data, and the API server its certificates and keys, for a later start; None: in
@@ -125,14 +125,14 @@ class SupervisedCluster:
         nodes: int,
         devices: Sequence[str] = (),
         runtime: str = "simulated",
-        replicas: int,
+        members: int,
         port: int,
-        store_folder: Path,
+        socket_dir: Path,
         store_port: int | None = None,
         scheduler_args: Sequence[str] | None = (),
         server: ApiServerConfig = ApiServerConfig(),
         controllers: Sequence[str] = ("*",),
-        cloud: str = "simulated",
+        cloud: Cloud = "simulated",
         data_dir: Path | None = None,
         snapshot: Path | None = None,
     ) -> None:
@@ -152,10 +152,8 @@ class SupervisedCluster:
             # The controllers need the files, to sign with the same CA.
             access = access._replace(cert_dir=str((data_dir or Path(self._folder.name)) / "pki"))
         self._server = server._replace(access=access)
-        self._replicas = replicas
-        self._open_store_access = partial(
-            StoreAccess, replicas, store_folder, store_port, is_secured=not access.is_open
-        )
+        self._member_count = members
+        self._open_store_access = partial(StoreAccess, members, socket_dir, store_port, is_secured=not access.is_open)
         self._store_access: StoreAccess | None = None
         self._store: ProcessCluster | None = None
         self._children: list[Child] = []
@@ -233,7 +231,7 @@ class SupervisedCluster:
         ports = [f"{scheme}://{HOST}:{port}" for port in access.ports]
         flags = ["--cert-file", tls.cert_file, "--key-file", tls.key_file, "--trusted-ca-file", tls.trusted_ca_file]
         self._store = ProcessCluster(
-            replicas=self._replicas,
+            members=self._member_count,
             base_port=0,
             state_dir=Path(self._folder.name) / "store",
             data_dir=self._data_dir,
@@ -251,7 +249,9 @@ class SupervisedCluster:
 
     async def _tend(self, store: ProcessCluster) -> None:
         """Starts members of the store again when they end. Raises ClusterError if the data is lost."""
-        while self._replicas == 1 and not self._data_dir:  # it is never started again, even if it ends after this look
+        while (
+            self._member_count == 1 and not self._data_dir
+        ):  # it is never started again, even if it ends after this look
             await asyncio.sleep(TEND_S)
             if not store.is_running("m0"):
                 raise ClusterError("the only member of the store has ended, and its data was in memory")

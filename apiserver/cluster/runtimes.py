@@ -2,21 +2,25 @@
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TypeVar
+from typing import TypeVar, get_args
 
-from apiserver.config import AccessConfig
+from apiserver.config import AccessConfig, Cloud, Runtime
 from apiserver.nodes.runtimes import can_protect_files, missing_packages
 
 T = TypeVar("T")
 
-CLOUDS = ("simulated", "none")
-"""What gives Services of type LoadBalancer an address in a cluster with simulated nodes."""
-RUNTIMES = ("simulated", "process", "cri")
-"""simulated: pods only have a status (apiserver/nodes/simulated). process: pods are programs that are installed on this machine.
+CLOUDS = get_args(Cloud)
+RUNTIMES = get_args(Runtime)
+"""Internally, a runtime is named by one of these, or by "cri:PATH" for a container runtime that listens on this unix socket."""
 
-cri: pods are containers of real images, in a containerd that the cluster starts; "cri:PATH": in the container runtime that
-listens on this unix socket.
-"""
+
+def name_runtime(runtime: Runtime, socket: str | Path | None) -> str:
+    """The internal name of a runtime, see `RUNTIMES`. Raises ValueError for a socket without the runtime cri."""
+    if socket is None:
+        return runtime
+    if runtime != "cri":
+        raise ValueError(f"runtime_socket is for the runtime cri, not for {runtime}")
+    return f"cri:{Path(socket).absolute()}"
 
 
 def check_runtime(name: str) -> str:

@@ -25,19 +25,19 @@ MAX_SOCKET_PATH_BYTES = 100
 class StoreAccess:
     """The sockets, ports and certificates of a store.
 
-    replicas                number of members
-    socket_folder           for the members' unix sockets; None: there are none
+    members                 number of members
+    socket_dir              for the members' unix sockets; None: there are none
     port                    the first member's; 0: any free port; None: no ports
     is_secured              whether the ports require client certificates
     sockets                 one path per member, or none
     server_tls, client_tls  certificate files for the members and for their clients at the TCP ports; empty for plain HTTP
     """
 
-    def __init__(self, replicas: int, socket_folder: Path | None, port: int | None, *, is_secured: bool) -> None:
-        self._replicas = replicas
+    def __init__(self, members: int, socket_dir: Path | None, port: int | None, *, is_secured: bool) -> None:
+        self._member_count = members
         self._port = port
         self._private: PrivateFolder | None = None
-        self.sockets = [] if socket_folder is None else self._choose_sockets(socket_folder.absolute())
+        self.sockets = [] if socket_dir is None else self._choose_sockets(socket_dir.absolute())
         self.server_tls, self.client_tls = TlsFiles(), TlsConfig()
         if port is not None and is_secured:
             self._make_certificates()
@@ -47,13 +47,13 @@ class StoreAccess:
         """One port per member; 0: any free port."""
         if self._port is None:
             return ()
-        return [self._port + offset if self._port else 0 for offset in MEMBER_PORTS[: self._replicas]]
+        return [self._port + offset if self._port else 0 for offset in MEMBER_PORTS[: self._member_count]]
 
     def _choose_sockets(self, folder: Path) -> list[Path]:
         """Paths store.sock, store-2.sock, … in `folder`; in a temporary folder if a path is too long or in use by another
         cluster.
         """
-        names = ["store.sock", *(f"store-{number}.sock" for number in range(2, self._replicas + 1))]
+        names = ["store.sock", *(f"store-{number}.sock" for number in range(2, self._member_count + 1))]
         paths = [folder / name for name in names]
         if any(len(str(path).encode()) > MAX_SOCKET_PATH_BYTES or _is_served(path) for path in paths):
             return [self._private_folder() / name for name in names]

@@ -12,7 +12,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from apiserver.client import Client, EventRecorder, InformerFactory, Object, ResourceLike, TimerClock, WorkQueue, key_of
+from apiserver.client import (
+    Client,
+    EventRecorder,
+    InformerFactory,
+    Object,
+    PropagationPolicy,
+    ResourceLike,
+    TimerClock,
+    WorkQueue,
+    key_of,
+)
 from apiserver.errors import ignoring
 from apiserver.objects.meta import format_time
 
@@ -120,7 +130,7 @@ async def delete_object(
     *,
     resource_version: str = "",
     grace_period_s: int | None = None,
-    propagation_policy: str = "",
+    propagation_policy: PropagationPolicy = "",
 ) -> None:
     """Deletes the object with this uid, unless it is gone. The options are those of `Client.delete`.
 

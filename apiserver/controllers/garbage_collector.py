@@ -14,7 +14,7 @@ Source of the rules: Kubernetes pkg/controller/garbagecollector.
 
 from __future__ import annotations
 
-from apiserver.client import Object, Objects, is_deleting, key_of
+from apiserver.client import Object, Objects, PropagationPolicy, is_deleting, key_of
 from apiserver.controllers.controller import (
     Context,
     Controller,
@@ -99,7 +99,9 @@ class GarbageCollector(Controller):
             await self._delete(place, obj, "Foreground")
         elif waiting or dangling:
             finalizers = obj["metadata"].get("finalizers") or ()
-            policy = "Orphan" if ORPHAN in finalizers else "Foreground" if FOREGROUND in finalizers else "Background"
+            policy: PropagationPolicy = (
+                "Orphan" if ORPHAN in finalizers else "Foreground" if FOREGROUND in finalizers else "Background"
+            )
             await self._delete(place, obj, policy)
 
     async def _unblock(self, place: Place, obj: Object) -> None:
@@ -166,7 +168,7 @@ class GarbageCollector(Controller):
 
     # ------------------------------------------------------------------------------------------------ writes
 
-    async def _delete(self, place: Place, obj: Object, policy: str) -> None:
+    async def _delete(self, place: Place, obj: Object, policy: PropagationPolicy) -> None:
         version = obj["metadata"]["resourceVersion"]
         await delete_object(self._client, place.resource.name, obj, resource_version=version, propagation_policy=policy)
 

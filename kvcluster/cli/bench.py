@@ -176,10 +176,8 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
     try:
         conditions = [parse_condition(text) for text in output["fail_if"]]
         endpoints = [part.strip() for part in values.pop("endpoints").split(",") if part.strip()]
-        clock = "time" if output["dask"] else "perf_counter"
-        plan = Plan(
-            workload=workload, endpoints=endpoints, server_pids=list(output["server_pid"] or ()), clock=clock, **values
-        )
+        values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
+        plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
         _check_files(output)
     except ConfigError as error:
         return fail(str(error), 2)

@@ -83,8 +83,11 @@ def _for_cluster(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]
 @clusters.command(context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
 def up(
     context: typer.Context,
-    replicas: Annotated[
-        int, typer.Option(min=1, max=5, metavar="NUMBER", help="Number of members of a new cluster.")
+    members: Annotated[
+        int,
+        typer.Option(
+            "--members", "--replicas", min=1, max=5, metavar="NUMBER", help="Number of members of a new cluster."
+        ),
     ] = 3,
     base_port: Annotated[
         int,
@@ -130,7 +133,7 @@ def up(
                 if name != "data-dir" and flags[name] != FLAGS[name][0]:
                     raise ConfigError(f"--{name} differs between members; `up` sets it")
             cluster = ProcessCluster(
-                replicas=replicas, base_port=base_port, host=host, state_dir=state_dir, serve_args=context.args,
+                members=members, base_port=base_port, host=host, state_dir=state_dir, serve_args=context.args,
                 data_dir=Path(flags["data-dir"]) if flags["data-dir"] else None, faults=faults, ready_s=timeout,
                 snapshot=from_snapshot,
             )  # fmt: skip

@@ -23,14 +23,15 @@ def _name_of(flag: str) -> str:
 
 def _parameter(setting: Setting) -> inspect.Parameter:
     """The parameter that typer turns into this flag."""
-    text, form, name, least, most, metavar = setting.flag
+    text, form, name, least, most, metavar, alias = setting.flag
     kind = str if form else setting.kind
     default = setting.default_text
     if get_origin(kind) is tuple:
         kind, default = list[get_args(kind)[0]], list(default)  # type: ignore[misc]
     is_switch = isinstance(default, bool) and not default
     both = f"--{name}/--no-{name}" if kind in (bool, bool | None) and not is_switch else f"--{name}"
-    option = typer.Option(both, help=text, metavar=metavar, min=None if form else least, max=most)
+    spellings = [both, f"--{alias}"] if alias else [both]
+    option = typer.Option(*spellings, help=text, metavar=metavar, min=None if form else least, max=most)
     return inspect.Parameter(
         _name_of(name), inspect.Parameter.KEYWORD_ONLY, default=default, annotation=Annotated[kind, option]
     )

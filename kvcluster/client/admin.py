@@ -5,22 +5,25 @@ Errors are those of kvcluster.errors, with etcd's texts. No error contains a pas
 
 from __future__ import annotations
 
-from typing import NamedTuple, Protocol, Self, TypeVar
+from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar, cast
 
 from kvcluster import pb
 from kvcluster.client import codec
 from kvcluster.client.interface import MemberInfo
 
-READ = "read"
-WRITE = "write"
-READWRITE = "readwrite"
-_PERMISSIONS = (READ, WRITE, READWRITE)
+PermissionType = Literal["read", "write", "readwrite"]
+AlarmType = Literal["NONE", "NOSPACE", "CORRUPT"]
+
+READ: Final = "read"
+WRITE: Final = "write"
+READWRITE: Final = "readwrite"
+_PERMISSIONS: tuple[PermissionType, ...] = (READ, WRITE, READWRITE)
 
 
 class Permission(NamedTuple):
     """type: READ, WRITE or READWRITE. range_end: as in interface.py."""
 
-    type: str
+    type: PermissionType
     key: bytes
     range_end: bytes = b""
 
@@ -29,7 +32,7 @@ class Alarm(NamedTuple):
     """name: NOSPACE or CORRUPT."""
 
     member_id: int
-    name: str
+    name: AlarmType
 
 
 class Message(Protocol):
@@ -118,7 +121,7 @@ class AuthCalls(Caller):
         found = await self._ask("Auth/RoleGet", pb.AuthRoleGetResponse, pb.AuthRoleGetRequest(role=role))
         return [Permission(_PERMISSIONS[perm.permType], perm.key, perm.range_end) for perm in found.perm]
 
-    async def role_grant(self, role: str, type: str, key: bytes, range_end: bytes = b"") -> None:
+    async def role_grant(self, role: str, type: PermissionType, key: bytes, range_end: bytes = b"") -> None:
         """type: READ, WRITE or READWRITE; ValueError for any other."""
         perm = pb.Permission(permType=_PERMISSIONS.index(type), key=key, range_end=range_end)
         await self._send("Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=role, perm=perm))
@@ -133,7 +136,7 @@ class MaintenanceCalls(Caller):
 
     async def alarms(self) -> list[Alarm]:
         found = await self._ask("Maintenance/Alarm", pb.AlarmResponse)
-        return [Alarm(alarm.memberID, pb.AlarmType.Name(alarm.alarm)) for alarm in found.alarms]
+        return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType.Name(alarm.alarm))) for alarm in found.alarms]
 
     async def arm(self, alarm: Alarm) -> None:
         """Activates an alarm: with NOSPACE the cluster refuses writes, with CORRUPT also reads."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, Protocol, TypedDict, Unpack
+from typing import Literal, NamedTuple, Protocol, Self, TypedDict, Unpack
 
 
 class KeyValue(NamedTuple):
@@ -102,13 +102,13 @@ class PutIfResult(NamedTuple):
 class Compare(NamedTuple):
     """A condition of a transaction.
 
-    target: "version" | "create" | "mod" | "value" | "lease"; result: "==" | "!=" | ">" | "<".
+    target: what is compared; "create" and "mod" are revisions. result: the operator.
     operand: int, or bytes for target "value".
     """
 
     key: bytes
-    target: str
-    result: str
+    target: Literal["version", "create", "mod", "value", "lease"]
+    result: Literal["==", "!=", ">", "<"]
     operand: int | bytes
     range_end: bytes = b""
 
@@ -219,7 +219,14 @@ class Watcher(Protocol):
     """An open watch: `async for batch in watcher`. Resumes after a lost connection, without missing or repeating events.
 
     Iteration raises CompactedError if the next revision it needs has been compacted. It ends after close().
+    `async with await client.watch(…) as watcher` closes it at the end of the block.
     """
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
     def __aiter__(self) -> AsyncIterator[WatchBatch]: ...
 

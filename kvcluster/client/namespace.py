@@ -165,8 +165,8 @@ class Namespaced:
         return info._replace(keys=own)
 
 
-class NamespacedWatcher:
-    """interface.Watcher with keys relative to the namespace."""
+class NamespacedWatcher(Watcher):
+    """An open watch with keys relative to the namespace."""
 
     def __init__(self, space: Namespaced, watcher: Watcher) -> None:
         self._space = space

@@ -40,7 +40,7 @@ from kvcluster.client.errors import (
     UnavailableError,
     error_of_reason,
 )
-from kvcluster.client.interface import Event, WatchBatch
+from kvcluster.client.interface import Event, WatchBatch, Watcher
 from kvcluster.client.pool import ChannelPool
 from kvcluster.client.queue import WatchQueue
 from kvcluster.client.retry import Pauses
@@ -67,8 +67,8 @@ _PROGRESS_REQUEST = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).
 _INVALID_ID = -1
 
 
-class RemoteWatcher:
-    """An open watch (interface.Watcher). Created by `WatchSession.open`."""
+class RemoteWatcher(Watcher):
+    """An open watch. Created by `WatchSession.open`."""
 
     def __init__(
         self, session: WatchSession, key: bytes, range_end: bytes, start_revision: int, prev_kv: bool, notify: bool

@@ -27,6 +27,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from random import Random
 
 from kvcluster import pb
@@ -321,7 +322,13 @@ class AsyncCluster:
         raise StoppedError
 
     async def listen(
-        self, member: Named = 0, port: int = 0, *, host: str = "127.0.0.1", path: str = "", tls: TlsFiles = TlsFiles()
+        self,
+        member: Named = 0,
+        port: int = 0,
+        *,
+        host: str = "127.0.0.1",
+        path: str | Path = "",
+        tls: TlsFiles = TlsFiles(),
     ) -> str:
         """Opens a port for clients of a member, for gRPC and HTTP/1.1. Returns the URL.
 

@@ -52,7 +52,7 @@ class ProcessCluster:
 
     base_port: of the first member, 0 = any free ports. state_dir: default `default_state_dir()`. data_dir: where the members keep
     their data, None: in memory. If it already contains the data of a cluster, or of members that `kvcluster snapshot restore` has
-    created, all of these are started, whatever replicas and base_port are. Those whose folders are empty now are replaced, and a
+    created, all of these are started, whatever members and base_port are. Those whose folders are empty now are replaced, and a
     minority that ends because of damaged files does not prevent the start. snapshot: a backup of etcd, or of this store, that the
     members begin with; the data folder must be empty, and without one `stop` removes the data. serve_args: more flags for every
     member (`kvcluster serve --help`). client_urls: for each member the URLs to serve clients on, instead of a port from
@@ -68,31 +68,36 @@ class ProcessCluster:
     def __init__(
         self,
         *,
-        replicas: int = 3,
+        members: int = 3,
         base_port: int = BASE_PORT,
         host: str = "127.0.0.1",
-        state_dir: Path | None = None,
-        data_dir: Path | None = None,
-        snapshot: Path | None = None,
+        state_dir: str | Path | None = None,
+        data_dir: str | Path | None = None,
+        snapshot: str | Path | None = None,
         serve_args: Sequence[str] = (),
         client_urls: Sequence[Sequence[str]] = (),
         faults: bool = False,
         ready_s: float = READY_S,
     ) -> None:
-        if not 1 <= replicas <= len(OFFSETS):
-            raise ConfigError(f"replicas must be from 1 to {len(OFFSETS)}, not {replicas}")
-        if base_port and not 1 <= base_port <= 65534 - OFFSETS[replicas - 1]:
-            last = 65534 - OFFSETS[replicas - 1]
-            raise ConfigError(f"base port {base_port}: with {replicas} members it must be from 1 to {last}, or 0")
-        if client_urls and len(client_urls) != replicas:
-            raise ConfigError(f"client URLs of {len(client_urls)} members, but there are {replicas}")
-        self._replicas = replicas
-        self._folder = StateFolder(state_dir or default_state_dir())
-        self._snapshot = snapshot
+        if not 1 <= members <= len(OFFSETS):
+            raise ConfigError(f"members must be from 1 to {len(OFFSETS)}, not {members}")
+        if base_port and not 1 <= base_port <= 65534 - OFFSETS[members - 1]:
+            last = 65534 - OFFSETS[members - 1]
+            raise ConfigError(f"base port {base_port}: with {members} members it must be from 1 to {last}, or 0")
+        if client_urls and len(client_urls) != members:
+            raise ConfigError(f"client URLs of {len(client_urls)} members, but there are {members}")
+        self._member_count = members
+        self._folder = StateFolder(Path(state_dir or default_state_dir()))
+        self._snapshot = None if snapshot is None else Path(snapshot)
         if snapshot is not None and data_dir is None:
             data_dir = self._folder.restored_dir
         self._seats = Seats(
-            self._folder, data_dir and data_dir.absolute(), host, _parse(serve_args), base_port, client_urls
+            self._folder,
+            Path(data_dir).absolute() if data_dir else None,
+            host,
+            _parse(serve_args),
+            base_port,
+            client_urls,
         )
         self._children = Children()
         self._has_proxy = faults
@@ -104,7 +109,7 @@ class ProcessCluster:
             raise ConfigError("faults of links need connections between members without TLS")
 
     @classmethod
-    def attach(cls, state_dir: Path | None = None, *, ready_s: float = READY_S) -> ProcessCluster:
+    def attach(cls, state_dir: str | Path | None = None, *, ready_s: float = READY_S) -> ProcessCluster:
         """The cluster that another program started. Raises ClusterError if there is none."""
         cluster = cls(state_dir=state_dir, ready_s=ready_s)
         first = cluster._folder.check_members()[0]
@@ -173,12 +178,12 @@ class ProcessCluster:
 
     async def _try_start(self) -> None:
         if self._snapshot is not None:
-            self._seats.restore(self._snapshot, self._replicas)
+            self._seats.restore(self._snapshot, self._member_count)
         seats = self._seats.remembered()
         await self._seats.wait_free(seats)
         for attempt in range(PORT_ATTEMPTS):
             try:
-                await self._start_members(seats or self._seats.new(self._replicas))
+                await self._start_members(seats or self._seats.new(self._member_count))
                 return
             except PortTaken:
                 if seats or self._seats.base_port or attempt == PORT_ATTEMPTS - 1:

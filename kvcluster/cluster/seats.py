@@ -113,7 +113,7 @@ class Seats:
         if not self._client_urls or not seats:
             return [seat._replace(client_urls=list(map(self._with_scheme, seat.client_urls))) for seat in seats]
         if len(seats) != len(self._client_urls):
-            raise ClusterError(f"{self.data_dir} has the data of {len(seats)} members: use --replicas {len(seats)}")
+            raise ClusterError(f"{self.data_dir} has the data of {len(seats)} members: use --members {len(seats)}")
         return [seat._replace(client_urls=self._choose_ports(number)) for number, seat in enumerate(seats)]
 
     def find_lost(self, seats: Sequence[Seat]) -> set[str]:

@@ -44,6 +44,8 @@ class Flag(NamedTuple):
     max: int | None = None
     metavar: str | None = None
     """What --help shows in place of the value. None: its type."""
+    alias: str = ""
+    """A second spelling of the name, for a flag with a value."""
 
 
 class Setting(NamedTuple):

@@ -6,17 +6,24 @@ Names are those of etcd's `benchmark` where the meaning is the same. An invalid 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Literal, get_args
 
 from kvcluster.errors import ConfigError
 
 DEFAULT_DURATION_S = 10.0
 MAX_VALUE_BYTES = 64 * 1024 * 1024
+
+WorkloadName = Literal["put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"]
+Consistency = Literal["l", "s"]
+TxnMode = Literal["create", "cas"]
+Watched = Literal["prefix", "key", "overlapping"]
+ClockName = Literal["perf_counter", "time"]
 CHOICES = {
-    "workload": ("put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"),
-    "consistency": ("l", "s"),
-    "mode": ("create", "cas"),
-    "watched": ("prefix", "key", "overlapping"),
-    "clock": ("perf_counter", "time"),
+    "workload": WorkloadName,
+    "consistency": Consistency,
+    "mode": TxnMode,
+    "watched": Watched,
+    "clock": ClockName,
 }
 
 
@@ -28,8 +35,8 @@ class PlanError(ConfigError, ValueError):
 class Plan:
     """See the module. Sizes in bytes, times in seconds, rates per second for all workers together; 0 means "not set"."""
 
-    # One of CHOICES["workload"], which decides which of the other fields matter.
-    workload: str
+    # Decides which of the other fields matter.
+    workload: WorkloadName
     # May be empty if there is a kubeconfig.
     endpoints: list[str] = field(default_factory=lambda: ["http://127.0.0.1:2379"])
     conns: int = 1
@@ -49,7 +56,7 @@ class Plan:
     # The run fails after this time without a response.
     timeout_s: float = 30.0
     # "time" if the workers are on several machines.
-    clock: str = "perf_counter"
+    clock: ClockName = "perf_counter"
 
     # All keys begin with it.
     prefix: str = "bench/"
@@ -60,12 +67,12 @@ class Plan:
     # Use the keys in order instead of at random.
     sequential_keys: bool = False
     # Of reads: "l" (linearizable) or "s" (serializable).
-    consistency: str = "l"
+    consistency: Consistency = "l"
     # Number of keys that a read of a prefix returns. 0: reads of single keys.
     range_keys: int = 0
     range_limit: int = 0
     # Of transactions: "create" (new keys) or "cas" (compare and swap).
-    mode: str = "create"
+    mode: TxnMode = "create"
     # Share of reads in the workload "mixed", from 0 to 1.
     read_ratio: float = 0.5
 
@@ -73,7 +80,7 @@ class Plan:
     streams: int = 10
     watch_per_stream: int = 10
     # What each watcher watches: "prefix", "key" or "overlapping" ranges.
-    watched: str = "prefix"
+    watched: Watched = "prefix"
     # Number of different keys that are written for the watchers.
     watched_keys: int = 1000
     # Number of these writes, unless there is a `duration_s`, and their rate.
@@ -97,7 +104,8 @@ class Plan:
     server_pids: list[int] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        for name, choices in CHOICES.items():
+        for name, literal in CHOICES.items():
+            choices = get_args(literal)
             if getattr(self, name) not in choices:
                 raise PlanError(f"{name} must be one of {', '.join(choices)}, not {getattr(self, name)!r}")
         for name in ("conns", "clients", "workers", "key_size", "key_space_size", "streams", "watch_per_stream",

@@ -53,7 +53,7 @@ async def torture(
     """
     with TemporaryDirectory(prefix="kvcluster-torture-") as folder:
         async with ProcessCluster(
-            replicas=3,
+            members=3,
             base_port=0,
             state_dir=Path(folder) / "state",
             data_dir=Path(folder) / "data" if disks else None,

@@ -104,7 +104,7 @@ async def local_cluster(store: str, folder: Path, **options: object) -> AsyncIte
             async with AsyncLocalCluster(etcd_servers=[etcd.url], **options) as cluster:
                 yield cluster
     else:
-        async with AsyncLocalCluster(replicas={"one": 1, "three": 3}[store], **options) as cluster:
+        async with AsyncLocalCluster(members={"one": 1, "three": 3}[store], **options) as cluster:
             yield cluster
 
 

@@ -38,7 +38,7 @@ JSON, YAML = "application/json", "application/yaml"
 async def start() -> AsyncIterator[Target]:
     """An API server with its own store. The other client changes an object and reads a list."""
     with TemporaryDirectory() as folder:
-        async with ProcessCluster(replicas=1, base_port=0, state_dir=Path(folder, "store")) as store:
+        async with ProcessCluster(members=1, base_port=0, state_dir=Path(folder, "store")) as store:
             tokens = Path(folder, "tokens")
             tokens.write_text(TOKENS)  # noqa: ASYNC240 - nothing else runs yet
             process = await asyncio.create_subprocess_exec(

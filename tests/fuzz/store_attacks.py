@@ -28,7 +28,7 @@ async def run_member(*flags: str) -> AsyncIterator[tuple[Target, RemoteClient]]:
     """Starts a member in its own process. Yields it and a client, with which the caller replaces the target's `request`."""
     with TemporaryDirectory() as folder:
         async with ProcessCluster(
-            replicas=1, base_port=0, state_dir=Path(folder) / "state", serve_args=flags
+            members=1, base_port=0, state_dir=Path(folder) / "state", serve_args=flags
         ) as cluster:
             (url,) = cluster.client_urls
             (status,) = await cluster.status()

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import get_args
 
+from apiserver.config import AuthorizationMode
 from apiserver.server.auth import (
     ALWAYS_ALLOW,
     AuthorizationRequest,
@@ -20,7 +22,7 @@ from apiserver.server.auth import (
 from apiserver.server.configuration.stored_index import StoredIndex
 from apiserver.server.registry import Registry
 
-MODES = ("AlwaysAllow", "AlwaysDeny", "Node", "RBAC")
+MODES = get_args(AuthorizationMode)
 RBAC_GROUP = "rbac.authorization.k8s.io"
 ROLES = [(RBAC_GROUP, plural) for plural in ("roles", "clusterroles", "rolebindings", "clusterrolebindings")]
 OBJECTS_OF_NODES = [

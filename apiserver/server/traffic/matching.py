@@ -17,12 +17,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from difflib import get_close_matches
-from typing import TypedDict
+from typing import Literal, TypedDict, get_args
 
 from apiserver.objects.kinds import Catalog
 from apiserver.server.http import RequestInfo
 
-VERBS = ("get", "list", "watch", "create", "update", "patch", "delete", "deletecollection")
+Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
+VERBS = get_args(Verb)
 OWN_VERSION = "/kvcluster/"
 """A part of the user agents of the cluster's own parts, such as "kube-controller-manager/kvcluster/job-controller"."""
 
@@ -30,7 +31,7 @@ OWN_VERSION = "/kvcluster/"
 class Match(TypedDict, total=False):
     """Selects requests. By default all, except those of the cluster's own parts. `*` stands for any text, in every field."""
 
-    verb: str
+    verb: Literal[Verb, "*", "delete*"]
     """get, list, watch, create, update, patch, delete or deletecollection."""
     resource: str
     """NAME[.GROUP][/SUBRESOURCE], such as "pods", "deploy", "pods/status" or "sites.example.com"."""

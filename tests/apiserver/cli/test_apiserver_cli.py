@@ -184,7 +184,7 @@ async def test_up_can_use_tls_and_rbac(tmp_path: Path):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_ctrl_c_also_ends_processes_that_do_not_respond(tmp_path: Path):
-    async with up(tmp_path, *SECURE, "--processes", "--replicas", "3") as (process, lines):
+    async with up(tmp_path, *SECURE, "--processes", "--members", "3") as (process, lines):
         await check_secure(tmp_path, lines)
         assert "".join(lines).count("follower") == 2
         children = children_of(process.pid)
@@ -214,7 +214,7 @@ async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [
-        (("up", "--replicas", "2"), 2, "--replicas 2"),
+        (("up", "--replicas", "2"), 2, "--members 2"),
         (("up", "--nodes", "-1"), 2, "--nodes"),
         (("up", "--apply", "/nowhere.yaml"), 1, "/nowhere.yaml: No such file"),
         (("up", "--scheduler-plugin", "nonsense"), 2, "nonsense"),

@@ -211,6 +211,6 @@ async def test_up_shows_what_does_not_work_in_a_cluster_in_the_background(tmp_pa
 
 
 async def test_up_reports_why_a_cluster_in_the_background_did_not_start(tmp_path: Path):
-    code, out, err = await run(tmp_path, "up", "--detach", "--replicas", "2")
+    code, out, err = await run(tmp_path, "up", "--detach", "--members", "2")
     assert (code, out) == (2, "")
-    assert "--replicas 2: the store has 1 member or 3" in err
+    assert "--members 2: the store has 1 member or 3" in err

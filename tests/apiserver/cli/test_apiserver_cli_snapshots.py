@@ -123,7 +123,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return file
 
 
-@pytest.mark.parametrize("arguments", [(), ("--processes", "--replicas", "3")], ids=str)
+@pytest.mark.parametrize("arguments", [(), ("--processes", "--members", "3")], ids=str)
 async def test_the_backup_of_a_real_cluster_can_be_looked_at(tmp_path: Path, backup: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--from-snapshot", str(backup), *arguments) as (process, lines):
         kubectl = await asyncio.create_subprocess_exec(

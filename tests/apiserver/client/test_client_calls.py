@@ -132,6 +132,13 @@ async def test_requests_refused_with_429_are_repeated_after_retry_after(client, 
         await client.get("pods", "p", "default")
 
 
+async def test_a_watch_is_closed_at_the_end_of_its_block(client):
+    async with await client.watch("pods") as stream:
+        await client.create("pods", POD)
+        assert (await anext(aiter(stream))).type == "ADDED"
+    assert [event async for event in stream] == []
+
+
 async def test_a_refused_watch_and_an_error_event_raise(client, api):
     await client.create("pods", POD)
     api.compact()

@@ -22,7 +22,7 @@ from tests.waiting import WAIT_S
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[LocalCluster]:
-    with LocalCluster(nodes=2, replicas=3, time="manual") as cluster:
+    with LocalCluster(nodes=2, members=3, time="manual") as cluster:
         yield cluster
 
 
@@ -139,7 +139,7 @@ async def test_the_members_of_another_store_are_shown():
 
 
 async def test_processes_stay_killed_until_they_are_started(tmp_path: Path):
-    async with SupervisedCluster(nodes=1, replicas=3, port=0, store_folder=tmp_path) as cluster:
+    async with SupervisedCluster(nodes=1, members=3, port=0, socket_dir=tmp_path) as cluster:
         client = cluster.client()
 
         async def change(name: str, verb: str) -> None:

@@ -135,7 +135,9 @@ async def test_creating_and_deleting_node_objects_starts_and_ends_nodes():
 
 def test_a_missing_container_runtime_is_an_error():
     with pytest.raises(ValueError, match="no container runtime listens at /no/such/socket"):
-        LocalCluster(runtime="cri:/no/such/socket")
+        LocalCluster(runtime="cri", runtime_socket="/no/such/socket")
+    with pytest.raises(ValueError, match="runtime_socket is for the runtime cri"):
+        LocalCluster(runtime_socket="/no/such/socket")
 
 
 class FailingRuntime(FakeRuntime):

@@ -143,7 +143,7 @@ def test_a_part_that_was_given_up_can_be_started():
 
 
 async def test_killed_processes_are_restarted(tmp_path: Path):
-    async with SupervisedCluster(nodes=1, replicas=1, port=0, store_folder=tmp_path) as cluster:
+    async with SupervisedCluster(nodes=1, members=1, port=0, socket_dir=tmp_path) as cluster:
         await run_pod(cluster.client(), "before")
         for name in ("scheduler", "controllers", "nodes"):
             os.kill(cluster.pid_of(name), signal.SIGKILL)
@@ -177,7 +177,7 @@ def warnings() -> Iterator[Warnings]:
 
 
 async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings: Warnings):
-    async with SupervisedCluster(nodes=0, replicas=3, port=0, store_folder=tmp_path, controllers=()) as cluster:
+    async with SupervisedCluster(nodes=0, members=3, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m1"), signal.SIGKILL)
         assert (await warnings.next()).startswith("member m1 of the store had ended, and was replaced by a new member")
 
@@ -185,9 +185,9 @@ async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings
 async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, warnings: Warnings):
     options = {
         "nodes": 0,
-        "replicas": 1,
+        "members": 1,
         "port": 0,
-        "store_folder": tmp_path,
+        "socket_dir": tmp_path,
         "controllers": (),
         "data_dir": tmp_path / "data",
     }
@@ -203,9 +203,9 @@ async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: 
     monkeypatch.setattr(processes, "ALARMS_S", 0.1)
     options = {
         "nodes": 0,
-        "replicas": 1,
+        "members": 1,
         "port": 0,
-        "store_folder": tmp_path,
+        "socket_dir": tmp_path,
         "controllers": (),
         "scheduler_args": None,
     }
@@ -218,7 +218,7 @@ async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: 
 
 
 async def test_the_cluster_fails_if_its_store_loses_all_data(tmp_path: Path):
-    async with SupervisedCluster(nodes=0, replicas=1, port=0, store_folder=tmp_path, controllers=()) as cluster:
+    async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)
         async with asyncio.timeout(WAIT_S):
             assert "the only member of the store has ended, and its data was in memory" in await cluster.wait_failed()

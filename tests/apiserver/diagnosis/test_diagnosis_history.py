@@ -161,7 +161,7 @@ async def test_of_changes_that_the_server_has_forgotten_the_object_names_the_aut
 
 
 async def test_a_server_in_its_own_process_knows_the_authors_too(tmp_path: Path):
-    async with SupervisedCluster(nodes=0, replicas=1, port=0, store_folder=tmp_path, controllers=()) as cluster:
+    async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         client = cluster.client()
         await client.create("configmaps", config_map(), field_manager="kubectl-create")
         await client.delete("configmaps", "settings", "default")

@@ -68,7 +68,7 @@ def browser() -> Iterator[Any]:
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[LocalCluster]:
-    with LocalCluster(nodes=2, replicas=3, time="manual") as cluster:
+    with LocalCluster(nodes=2, members=3, time="manual") as cluster:
         yield cluster
 
 

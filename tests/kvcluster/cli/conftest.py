@@ -24,7 +24,7 @@ class Output(NamedTuple):
 
 @pytest.fixture
 def run_invalid(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> RunInvalid:
-    """`run_invalid("up", "--replicas", "0")` checks that the command exits with code 2, and returns its standard error."""
+    """`run_invalid("up", "--members", "0")` checks that the command exits with code 2, and returns its standard error."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr(gc, "disable", lambda: None)  # `serve` would disable it for all later tests
 

@@ -167,8 +167,8 @@ def test_invalid_arguments_are_reported(run_invalid: RunInvalid, arguments: list
 
 
 def test_invalid_arguments_give_exit_code_2_and_no_traceback(kvcluster: Command):
-    output = kvcluster("up", "--replicas", "0")
-    assert output.code == 2 and "--replicas" in output.err and "Traceback" not in output.err
+    output = kvcluster("up", "--members", "0")
+    assert output.code == 2 and "--members" in output.err and "Traceback" not in output.err
 
 
 # -- serve ----------------------------------------------------------------------------------------------------------

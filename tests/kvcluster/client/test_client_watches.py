@@ -7,7 +7,17 @@ import asyncio
 import pytest
 
 from kvcluster import errors
-from kvcluster.client import Client, ClientClosedError, DeleteOp, Event, PutOp, WatchBatch, Watcher, prefix_end
+from kvcluster.client import (
+    Client,
+    ClientClosedError,
+    DeleteOp,
+    Event,
+    Namespaced,
+    PutOp,
+    WatchBatch,
+    Watcher,
+    prefix_end,
+)
 
 from .conftest import Key
 
@@ -33,6 +43,15 @@ async def progress(watcher: Watcher) -> WatchBatch:
         batch = await anext(watcher)
         if not batch.events:
             return batch
+
+
+@pytest.mark.parametrize("is_namespaced", [False, True])
+async def test_a_watcher_is_closed_at_the_end_of_its_block(client: Client, key: Key, is_namespaced: bool):
+    keys = Namespaced(client, key("space/")) if is_namespaced else client
+    async with await keys.watch(key("a")) as watcher:
+        await keys.put(key("a"), b"1")
+        await take(watcher, 1)
+    assert [batch async for batch in watcher] == []
 
 
 async def test_watch_gets_later_puts_and_deletes(client: Client, key: Key):

@@ -39,7 +39,7 @@ async def test_an_isolated_leader_is_replaced_and_becomes_a_follower(tmp_path: P
 
 
 async def test_partitions_need_the_proxy_of_up_faults(tmp_path: Path):
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
         with pytest.raises(ClusterError, match="started with: kvcluster up --faults"):
             await cluster.faults.partition("m0")
 
@@ -68,7 +68,7 @@ async def test_a_member_that_fails_to_join_is_removed_again(tmp_path: Path, monk
     async def fail(client: Client, id: int) -> None:
         raise ClusterError("not promoted")
 
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
         with monkeypatch.context() as patches, pytest.raises(ClusterError, match="not promoted"):
             patches.setattr("kvcluster.cluster.processes.promote", fail)
             await cluster.add_member()
@@ -78,7 +78,7 @@ async def test_a_member_that_fails_to_join_is_removed_again(tmp_path: Path, monk
 
 
 async def test_impossible_commands_are_rejected(tmp_path: Path):
-    async with ProcessCluster(replicas=2, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
+    async with ProcessCluster(members=2, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
         with pytest.raises(ClusterError, match="there is no member m7; there are: m0, m1"):
             await cluster.faults.kill("m7")
         with pytest.raises(
@@ -96,7 +96,7 @@ async def test_impossible_commands_are_rejected(tmp_path: Path):
 
 
 async def test_a_replaced_learner_is_a_learner_again(tmp_path: Path):
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
         await cluster.add_member(learner=True)
         await cluster.faults.kill("m1")
         assert await cluster.wait_leader() == "m0"
@@ -107,7 +107,7 @@ async def test_a_replaced_learner_is_a_learner_again(tmp_path: Path):
 
 
 async def test_a_restarted_single_member_has_an_empty_store(tmp_path: Path):
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
         async with await connect(cluster.client_urls) as client:
             await client.put(b"a", b"1")
         assert not await cluster.restart_member("m0")
@@ -118,7 +118,7 @@ async def test_a_restarted_single_member_has_an_empty_store(tmp_path: Path):
 
 
 async def test_a_paused_member_ends_with_the_cluster(tmp_path: Path):
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
         await cluster.faults.pause("m0")
         while await states(cluster) != {"m0": "paused"}:
             pass
@@ -149,7 +149,7 @@ async def test_members_with_disks_keep_their_data_and_identity(tmp_path: Path):
 
 @pytest.mark.skipif(not shutil.which("etcdctl"), reason="etcdctl is not installed")
 async def test_etcdctl_connects_to_members_with_auto_tls(tmp_path: Path):
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path, serve_args=["--auto-tls"]) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=["--auto-tls"]) as cluster:
         environment = {"PATH": os.environ["PATH"], **cluster.environment()}
         etcdctl = await asyncio.create_subprocess_exec("etcdctl", "put", "a", "1", env=environment)
         assert await etcdctl.wait() == 0
@@ -162,7 +162,7 @@ async def test_start_explains_that_the_certificate_must_be_valid_for_clients(tmp
     files = {"cert-file": "server.crt", "key-file": "server.key", "trusted-ca-file": "ca.crt"}
     flags = [f"--{flag}={tmp_path / name}" for flag, name in files.items()]
     cluster = ProcessCluster(
-        replicas=1, base_port=0, state_dir=tmp_path / "state", serve_args=[*flags, "--client-cert-auth"], ready_s=0.5
+        members=1, base_port=0, state_dir=tmp_path / "state", serve_args=[*flags, "--client-cert-auth"], ready_s=0.5
     )
     with pytest.raises(ClusterError, match="the certificate in --cert-file must be valid for clients, too"):
         await cluster.start()

@@ -23,7 +23,7 @@ from tests.waiting import WAIT_S
 async def test_a_cluster_whose_members_were_all_killed_starts_again(tmp_path: Path, faults: bool):
     """With `faults`, the proxy between the members still runs."""
     folders = {"state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
-    options = {"replicas": 2, "base_port": 0, "faults": faults, **folders}
+    options = {"members": 2, "base_port": 0, "faults": faults, **folders}
     first = ProcessCluster(**options)
     await first.start()
     async with await connect(first.client_urls) as client:
@@ -39,7 +39,7 @@ async def test_a_cluster_whose_members_were_all_killed_starts_again(tmp_path: Pa
 async def test_a_data_folder_belongs_to_one_cluster_at_a_time(tmp_path: Path):
     """The second one would take the members of the first for its own, because both have the same ports."""
     first, second, third = (
-        ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path / name, data_dir=tmp_path / "data")
+        ProcessCluster(members=1, base_port=0, state_dir=tmp_path / name, data_dir=tmp_path / "data")
         for name in ("first", "second", "third")
     )
     results = await asyncio.gather(first.start(), second.start(), return_exceptions=True)
@@ -108,15 +108,16 @@ async def test_members_begin_with_a_snapshot(tmp_path: Path):
             assert (await client.get(b"a")).kv
     assert not state.exists()
     data = tmp_path / "data"
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=state, data_dir=data, snapshot=snapshot) as cluster:
-        pass
+    as_strings = {"state_dir": str(state), "data_dir": str(data), "snapshot": str(snapshot)}
+    async with ProcessCluster(members=1, base_port=0, **as_strings) as cluster:
+        assert ProcessCluster.attach(str(state)).client_urls == cluster.client_urls
     with pytest.raises(ClusterError, match="has data already"):
         await ProcessCluster(base_port=0, state_dir=state, data_dir=data, snapshot=snapshot).start()
 
 
 async def test_the_last_member_needs_no_vote_of_those_that_were_removed(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
-    async with ProcessCluster(replicas=2, **options) as cluster:
+    async with ProcessCluster(members=2, **options) as cluster:
         await cluster.move_leader("m0")
         await cluster.remove_member("m1")
         await cluster.faults.kill("m0")
@@ -185,7 +186,7 @@ async def test_a_cluster_starts_without_a_member_whose_files_are_damaged(tmp_pat
 
 async def test_a_cluster_with_a_learner_starts_again(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data", "ready_s": WAIT_S}
-    async with ProcessCluster(replicas=1, **options) as cluster:
+    async with ProcessCluster(members=1, **options) as cluster:
         assert await cluster.add_member(learner=True) == "m1"
     async with ProcessCluster(**options) as cluster:
         assert [row.state for row in await cluster.status()] == ["leader", "learner"]

@@ -89,7 +89,7 @@ def urls_beginning_with(cluster: ProcessCluster, name: str) -> list[str]:
 
 
 async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
-    async with ProcessCluster(replicas=3, base_port=0, state_dir=tmp_path / "state") as cluster:
+    async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         killed = await cluster.wait_leader()
         urls = urls_beginning_with(cluster, killed)
         async with await connect(urls) as client, await connect(urls, timeout_s=1.0) as short_timeout:
@@ -122,7 +122,7 @@ async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
 async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with (
-        ProcessCluster(replicas=3, serve_args=["--snapshot-count=100"], **options) as cluster,
+        ProcessCluster(members=3, serve_args=["--snapshot-count=100"], **options) as cluster,
         AsyncExitStack() as stack,
     ):
         clients = [await stack.enter_async_context(await connect(cluster.client_urls)) for _ in range(10)]
@@ -171,7 +171,7 @@ async def check_old_identity_is_refused(cluster: ProcessCluster, killed: str) ->
 
 async def test_killing_followers_during_writes_affects_no_other_member(tmp_path: Path):
     async with (
-        ProcessCluster(replicas=5, base_port=0, state_dir=tmp_path / "state") as cluster,
+        ProcessCluster(members=5, base_port=0, state_dir=tmp_path / "state") as cluster,
         AsyncExitStack() as stack,
     ):
         leader = await cluster.wait_leader()
@@ -191,7 +191,7 @@ async def test_killing_followers_during_writes_affects_no_other_member(tmp_path:
 
 
 async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
-    async with ProcessCluster(replicas=3, base_port=0, state_dir=tmp_path / "state") as cluster:
+    async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         paused = await cluster.wait_leader()
         async with await connect(urls_beginning_with(cluster, paused)) as client:
             put = await client.put(b"a", b"1")
@@ -202,7 +202,7 @@ async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
 
 
 async def test_a_leader_hands_over_before_it_stops(tmp_path: Path):
-    async with ProcessCluster(replicas=3, base_port=0, state_dir=tmp_path / "state") as cluster:
+    async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         leader = await cluster.wait_leader()
         await cluster.stop_member(leader)
         assert await cluster.wait_ended(leader) == 0
@@ -213,7 +213,7 @@ async def test_a_leader_hands_over_before_it_stops(tmp_path: Path):
 
 
 async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
-    async with ProcessCluster(replicas=3, base_port=0, state_dir=tmp_path / "state") as cluster:
+    async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         leader = await cluster.wait_leader()
         others = [member.name for member in cluster.members if member.name != leader]
         for name in others:
@@ -223,7 +223,7 @@ async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
 
 
 async def test_members_require_the_secret_in_the_state_folder(tmp_path: Path):
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path / "state") as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
         assert cluster.peer_secret_file.stat().st_mode & 0o777 == 0o600
         url = urlsplit(cluster.members[0].peer_url)
         address = (str(url.hostname), int(url.port or 0))
@@ -234,7 +234,7 @@ async def test_members_require_the_secret_in_the_state_folder(tmp_path: Path):
 
 
 async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
-    async with ProcessCluster(replicas=3, base_port=0, state_dir=tmp_path / "state") as cluster:
+    async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         lost = await cluster.wait_leader()
         with pytest.raises(ClusterError, match=f"member {lost} is running"):
             await cluster.start_member(lost)
@@ -251,7 +251,7 @@ async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
 
 async def test_status_shows_ended_members(tmp_path: Path):
     folder = StateFolder(tmp_path / "state")
-    async with ProcessCluster(replicas=3, base_port=0, state_dir=folder.path) as cluster:
+    async with ProcessCluster(members=3, base_port=0, state_dir=folder.path) as cluster:
         rows = await cluster_status(folder)
         assert [row.name for row in rows] == ["m0", "m1", "m2"]
         assert all(row.alive and row.id and row.term and row.revision == 1 and not row.error for row in rows)
@@ -263,7 +263,7 @@ async def test_status_shows_ended_members(tmp_path: Path):
 
 async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
     folder = tmp_path / "state"
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=folder) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=folder) as cluster:
         (member,) = cluster.members
         assert is_alive(member.pid, member.started) and (folder / "m0.log").exists()
     assert not is_alive(member.pid, member.started)
@@ -279,7 +279,7 @@ async def test_a_state_directory_with_files_of_the_user_is_rejected(tmp_path: Pa
     (tmp_path / name).parent.mkdir(exist_ok=True)
     (tmp_path / name).write_text('{"mine": true}')
     with pytest.raises(ClusterError, match=name.partition("/")[0]):
-        await ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path).start()
+        await ProcessCluster(members=1, base_port=0, state_dir=tmp_path).start()
     assert (tmp_path / name).read_text() == '{"mine": true}'
 
 
@@ -289,7 +289,7 @@ from pathlib import Path
 from kvcluster import ProcessCluster
 
 async def main():
-    async with ProcessCluster(replicas=3, base_port=0, state_dir=Path(sys.argv[1])):
+    async with ProcessCluster(members=3, base_port=0, state_dir=Path(sys.argv[1])):
         print("started", flush=True)
         await asyncio.Event().wait()
 
@@ -332,8 +332,8 @@ async def test_killing_the_program_ends_its_members(tmp_path: Path):
 
 async def test_a_second_cluster_in_the_same_folder_is_rejected(tmp_path: Path):
     folder = tmp_path / "state"
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=folder) as cluster:
-        second = ProcessCluster(replicas=1, base_port=0, state_dir=folder)
+    async with ProcessCluster(members=1, base_port=0, state_dir=folder) as cluster:
+        second = ProcessCluster(members=1, base_port=0, state_dir=folder)
         with pytest.raises(ClusterError, match=rf"running already \(m0 pid {cluster.members[0].pid}\).*kvcluster down"):
             await second.start()
         await second.stop()
@@ -342,10 +342,10 @@ async def test_a_second_cluster_in_the_same_folder_is_rejected(tmp_path: Path):
 
 async def test_a_cluster_can_start_after_one_that_was_killed(tmp_path: Path):
     folder = tmp_path / "state"
-    first = ProcessCluster(replicas=1, base_port=0, state_dir=folder)
+    first = ProcessCluster(members=1, base_port=0, state_dir=folder)
     await first.start()
     await first.faults.kill("m0")
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=folder) as second:
+    async with ProcessCluster(members=1, base_port=0, state_dir=folder) as second:
         assert [row.alive for row in await second.status()] == [True]
 
 
@@ -355,14 +355,14 @@ async def test_a_damaged_state_file_is_reported_and_kept(tmp_path: Path, text: s
     with pytest.raises(ClusterError, match=r"cluster\.json"):
         await cluster_status(StateFolder(tmp_path))
     with pytest.raises(ClusterError, match=r"cluster\.json"):
-        await ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path).start()
+        await ProcessCluster(members=1, base_port=0, state_dir=tmp_path).start()
     assert (tmp_path / "cluster.json").read_text() == text, "the damaged file was changed"
 
 
 async def test_a_used_port_is_reported_before_anything_is_started(tmp_path: Path):
     port = free_ports(1)[0]
     with socket.create_server(("127.0.0.1", port)):
-        cluster = ProcessCluster(replicas=1, base_port=port, state_dir=tmp_path / "state")
+        cluster = ProcessCluster(members=1, base_port=port, state_dir=tmp_path / "state")
         with pytest.raises(ClusterError, match=f"port {port} on 127.0.0.1: .*in use.*--base-port"):
             await cluster.start()
     assert not (tmp_path / "state").exists()
@@ -370,14 +370,14 @@ async def test_a_used_port_is_reported_before_anything_is_started(tmp_path: Path
 
 async def test_outgoing_connections_do_not_take_the_ports_of_members(tmp_path: Path):
     """A member that has ended needs its port again. Systems give outgoing connections ports from 32768 on."""
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
         flags = cluster.members[0].flags
         assert all(urlsplit(flags[name]).port < 32768 for name in ("listen-client-urls", "listen-peer-urls"))
 
 
 async def test_port_0_in_a_client_url_means_any_free_port(tmp_path: Path):
     urls = [f"unix://{tmp_path}/m0.sock", "http://127.0.0.1:0"]
-    async with ProcessCluster(replicas=1, base_port=0, state_dir=tmp_path / "state", client_urls=[urls]) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state", client_urls=[urls]) as cluster:
         listening = cluster.members[0].flags["listen-client-urls"].split(",")
         assert listening[0] == urls[0] and urlsplit(listening[1]).port
         async with await connect(listening[1]) as client:
@@ -386,18 +386,18 @@ async def test_port_0_in_a_client_url_means_any_free_port(tmp_path: Path):
 
 async def test_the_error_of_a_member_that_fails_to_start_is_reported(tmp_path: Path):
     cluster = ProcessCluster(
-        replicas=1, base_port=0, state_dir=tmp_path / "state", serve_args=["--heartbeat-interval", "0"]
+        members=1, base_port=0, state_dir=tmp_path / "state", serve_args=["--heartbeat-interval", "0"]
     )
     with pytest.raises(ClusterError, match=r"ended with exit code 2:\n.*--heartbeat-interval: 0 is not between"):
         await cluster.start()
     assert not (tmp_path / "state").exists()
 
 
-def test_invalid_replicas_and_ports_are_rejected():
-    with pytest.raises(ConfigError, match="replicas must be from 1 to 5"):
-        ProcessCluster(replicas=0)
+def test_invalid_members_and_ports_are_rejected():
+    with pytest.raises(ConfigError, match="members must be from 1 to 5"):
+        ProcessCluster(members=0)
     with pytest.raises(ConfigError, match="base port 40000: with 3 members it must be from 1 to 35534"):
-        ProcessCluster(replicas=3, base_port=40_000)
+        ProcessCluster(members=3, base_port=40_000)
 
 
 def test_the_default_state_folder_follows_xdg_state_home(monkeypatch: pytest.MonkeyPatch):

@@ -88,12 +88,12 @@ def processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[in
     """`processes(3)` returns a running cluster of three member processes, which all tests share."""
     running: dict[int, ProcessCluster] = {}
 
-    def start(replicas: int) -> ProcessCluster:
-        if replicas not in running:
-            folder = tmp_path_factory.mktemp(f"members-{replicas}") / "state"
-            cluster = running[replicas] = ProcessCluster(replicas=replicas, base_port=0, state_dir=folder)
+    def start(members: int) -> ProcessCluster:
+        if members not in running:
+            folder = tmp_path_factory.mktemp(f"members-{members}") / "state"
+            cluster = running[members] = ProcessCluster(members=members, base_port=0, state_dir=folder)
             asyncio.run(cluster.start())
-        return running[replicas]
+        return running[members]
 
     yield start
     for cluster in running.values():
@@ -106,15 +106,15 @@ ALWAYS = [("bundled", 3), ("system", 1)]
 
 @pytest.fixture(
     params=[
-        pytest.param((label, replicas), marks=[] if (label, replicas) in ALWAYS else pytest.mark.slow)
+        pytest.param((label, members), marks=[] if (label, members) in ALWAYS else pytest.mark.slow)
         for label in find_etcdctls()
-        for replicas in (1, 3)
+        for members in (1, 3)
     ],
     ids=lambda param: f"{param[0]}-{param[1]}",
 )
 def etcdctl(request: pytest.FixtureRequest, processes: Callable[[int], ProcessCluster], tmp_path: Path) -> Etcdctl:
-    label, replicas = request.param
-    return Etcdctl(find_etcdctls()[label], processes(replicas).client_urls, tmp_path)
+    label, members = request.param
+    return Etcdctl(find_etcdctls()[label], processes(members).client_urls, tmp_path)
 
 
 @pytest.fixture

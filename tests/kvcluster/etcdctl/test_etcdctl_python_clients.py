@@ -107,9 +107,9 @@ def run(*scripts: str, arguments: tuple[str, ...] = ()) -> str:
     return process.stdout
 
 
-@pytest.mark.parametrize("replicas", [1, 3])
-def test_aetcd_works_with_our_server(processes, replicas):
-    assert run(AETCD_PROGRAM, arguments=(processes(replicas).client_urls[0],)) == "done\n"
+@pytest.mark.parametrize("members", [1, 3])
+def test_aetcd_works_with_our_server(processes, members):
+    assert run(AETCD_PROGRAM, arguments=(processes(members).client_urls[0],)) == "done\n"
 
 
 @pytest.mark.parametrize("other", [USE_AETCD, REGISTER_LIKE_ETCD3], ids=["aetcd", "like etcd3"])

@@ -1,0 +1,122 @@
+# mypy: strict-equality
+"""A user's file with typical mistakes, each of which a type checker must catch. It is never run.
+
+`make lint` checks it with mypy, which reports every `type: ignore` that it does not need. So each marked line must have an error
+with that code, and every other line must have none.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import kvcluster
+from apiserver import AccessConfig, Client, LocalCluster
+from apiserver.scheduler import (
+    SUCCESS,
+    CycleState,
+    FilterPlugin,
+    NodeInfo,
+    PodInfo,
+    SchedulerConfig,
+    ScorePlugin,
+    Status,
+    WeightedPlugin,
+)
+from kvcluster import Cluster, Compare, ProcessCluster
+from kvcluster.client import READ, RemoteClient
+from kvcluster.client.sync import SyncClient
+from kvcluster.load import Plan
+
+
+def create_clusters() -> None:
+    LocalCluster(members=3, runtime="cri", authorization="Node,RBAC", cloud="none", time="manual")
+    LocalCluster(snapshot="backup.db", socket_dir=Path("sockets"))
+    ProcessCluster(members=3, state_dir="state", data_dir="data", snapshot="backup.db")
+
+    LocalCluster(replicas=3)  # type: ignore[call-arg]
+    LocalCluster(nodes="3")  # type: ignore[arg-type]
+    LocalCluster(runtime="docker")  # type: ignore[arg-type]
+    LocalCluster(authorization="rbac")  # type: ignore[arg-type]
+    LocalCluster(cloud="aws")  # type: ignore[arg-type]
+    Cluster(time="fake")  # type: ignore[arg-type]
+    AccessConfig(authorization_modes=("Rbac",))  # type: ignore[arg-type]
+    Plan(workload="puts")  # type: ignore[arg-type]
+
+
+def use_a_fake_cluster(kube: LocalCluster) -> None:
+    kube.fail(503, verb="create", resource="pods")
+
+    kube.fail(503, verb="post")  # type: ignore[arg-type]
+    kube.requests.count(verb="GET")  # type: ignore[arg-type]
+    kube.wait("pod/web", timeout=3)  # type: ignore[call-arg]
+    kube.get("pod/web")["status"]  # type: ignore[index]
+    kube.node("node-0").crash()  # type: ignore[attr-defined]
+
+
+async def use_the_kubernetes_client(client: Client) -> None:
+    await client.patch("pods", "web", {}, patch_type="strategic")
+    async with await client.watch("pods") as stream:
+        async for event in stream:
+            print(event.type == "Deleted")  # type: ignore[comparison-overlap]
+
+    await client.patch("pods", "web", {}, patch_type="strategic-merge")  # type: ignore[arg-type]
+    await client.delete("pods", "web", propagation_policy="foreground")  # type: ignore[arg-type]
+    await client.list("pods", resource_version_match="exact")  # type: ignore[arg-type]
+
+
+async def use_the_etcd_client(client: kvcluster.Client, remote: RemoteClient, blocking: SyncClient) -> None:
+    await client.txn([Compare(b"key", "mod", "==", 0)])
+    await remote.role_grant("reader", READ, b"key")
+    async with await client.watch(b"key") as watcher:
+        await anext(watcher)
+    with blocking.watch(b"key") as batches:
+        next(batches)
+
+    await client.put("key", b"value")  # type: ignore[arg-type]
+    await client.range(b"key", sort_order="descending")  # type: ignore[arg-type]
+    await remote.role_grant("reader", "readonly", b"key")  # type: ignore[arg-type]
+    Compare(b"key", "mod_revision", "==", 0)  # type: ignore[arg-type]
+    Compare(b"key", "mod", "=", 0)  # type: ignore[arg-type]
+
+
+class WithoutBaseClass:
+    name = "WithoutBaseClass"
+
+    def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
+        return SUCCESS
+
+
+class Misspelt:
+    name = "Misspelt"
+
+    def prefilter(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
+        return SUCCESS
+
+
+class Nameless:
+    def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
+        return SUCCESS
+
+
+class FloatScore(ScorePlugin):
+    name = "FloatScore"
+
+    def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> float:  # type: ignore[override]
+        return 0.5
+
+
+class BoolFilter(FilterPlugin):
+    name = "BoolFilter"
+
+    def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> bool:  # type: ignore[override]
+        return True
+
+
+def configure_the_scheduler() -> None:
+    SchedulerConfig(
+        plugins=[WithoutBaseClass, WithoutBaseClass(), WeightedPlugin(WithoutBaseClass, 2), "my.plugins:Mine"]
+    )
+
+    SchedulerConfig(plugins=[Misspelt()])  # type: ignore[list-item]
+    SchedulerConfig(plugins=[Misspelt])  # type: ignore[list-item]
+    WeightedPlugin(Nameless(), 2)  # type: ignore[arg-type]

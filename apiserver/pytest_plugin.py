@@ -3,7 +3,7 @@
     @mark_kube(nodes=3, time="manual")               # the same as pytest.mark.kube
     def test_eviction(kube: LocalCluster): ...
 
-The fixtures are in the top-level module pytest_kvcluster. Naming this module as a plugin loads that one.
+The fixtures are in kvcluster.pytest_plugin. Naming this module as a plugin loads that one.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import pytest
 
 P = ParamSpec("P")
 
-pytest_plugins = ["pytest_kvcluster"]
+pytest_plugins = ["kvcluster.pytest_plugin"]
 
 if TYPE_CHECKING:  # collecting tests does not load the clusters
     from apiserver.cluster import LocalCluster

@@ -19,7 +19,7 @@ from typing import Annotated, Any, ForwardRef, get_args, get_origin, get_type_hi
 
 import apiserver
 import kvcluster
-import pytest_kvcluster
+import kvcluster.pytest_plugin
 from apiserver.cluster import handles
 from apiserver.diagnosis.history import Change, History
 from apiserver.server.traffic import LoggedRequest
@@ -53,7 +53,7 @@ def _named(*types: type) -> dict[str, Any]:
 PARTS: dict[str, tuple[str, dict[str, Any]]] = {
     "Fixtures of pytest": (
         "They come with the package, and need no import.",
-        {name: property(inspect.unwrap(getattr(pytest_kvcluster, name))) for name in FIXTURES},
+        {name: property(inspect.unwrap(getattr(kvcluster.pytest_plugin, name))) for name in FIXTURES},
     ),
     "apiserver": ("`from apiserver import LocalCluster`", _public(apiserver, "LocalCluster")),
     "Results of LocalCluster": (

@@ -89,8 +89,8 @@ def _find_problem(top: str, package: str, name: str) -> str | None:
     if not _is_internal(name):
         return None if parts[0] in entry["outside"] else f"imports {name}, which its entry does not allow"
     if parts[0] != top:
-        if top == "kvcluster":
-            return f"kvcluster imports {name}"
+        if top == "kvcluster":  # the plugin loads `apiserver` for the fixture `kube`
+            return None if package == "pytest_plugin" else f"kvcluster imports {name}"
         if package in ("cluster", "cli", "pytest_plugin") or name in ("kvcluster.errors", "kvcluster.timing.clock"):
             return None
         if "kvcluster" not in entry["outside"]:
@@ -113,7 +113,9 @@ def _find_problem(top: str, package: str, name: str) -> str | None:
         if len(parts) == target.count("/") + 3 and module.exists() and not target_entry.get("modules"):
             return f"imports {name}: import packages by their root"
         return None
-    return None if package in ("cli", "cluster", "embedded") else f"imports {name} from the root module"
+    return (
+        None if package in ("cli", "cluster", "embedded", "pytest_plugin") else f"imports {name} from the root module"
+    )
 
 
 @both
@@ -173,7 +175,7 @@ LAZY_MODULES = {
     "apiserver/pytest_plugin.py", "apiserver/server/__init__.py", "apiserver/server/assembly/__init__.py",
     "apiserver/server/assembly/server.py", "apiserver/server/http/__init__.py",
     "apiserver/server/subresources/kubelets.py", "apiserver/server/upstreams/connecting.py",
-    "kvcluster/__init__.py", "kvcluster/client/__init__.py", "kvcluster/cluster/__init__.py",
+    "kvcluster/__init__.py", "kvcluster/pytest_plugin.py", "kvcluster/client/__init__.py", "kvcluster/cluster/__init__.py",
 }  # fmt: skip
 """Modules that import others only when they need them, and therefore import their types for type checkers only."""
 

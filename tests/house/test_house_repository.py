@@ -78,7 +78,7 @@ def test_the_distributions_contain_both_packages_and_their_data_but_no_findings(
     (wheel,) = tmp_path.glob(f"kvcluster-{apiserver.__version__}-*.whl")
     names = zipfile.ZipFile(wheel).namelist()
     tops = {name.split("/")[0] for name in names if ".dist-info/" not in name}
-    assert tops == {"kvcluster", "apiserver", "pytest_kvcluster.py"}
+    assert tops == {"kvcluster", "apiserver"}
     assert "kvcluster/pb/descriptors.binpb" in names
     assert any(name.startswith("apiserver/objects/kinds/") and name.endswith(".json") for name in names)
 

@@ -114,8 +114,8 @@ def _find_flow(request: Request) -> Flow | None:
     """Returns None for a request that gets no reserved seat."""
     info = request.info
     client, is_system = _identify(request)
-    if info.group == "coordination.k8s.io" and info.resource == "leases" and info.verb in _LEASE_VERBS:
-        return Flow("system-leases" if is_system else "leases", client)
+    if info.group == "coordination.k8s.io" and info.verb in _LEASE_VERBS:
+        return Flow("system-leases" if is_system else "leader-election", client)
     if is_system:
         return Flow("system", client)
     return Flow("probes", client) if request.path in _PROBES else None

@@ -56,7 +56,7 @@ def run_pytest(project: Path, suite: str, *options: str) -> str:
     ).stdout
 
 
-def test_a_run_without_our_fixtures_loads_neither_package(project: Path):
+def test_a_run_without_our_fixtures_loads_only_the_plugin(project: Path):
     suite = """
 import sys
 
@@ -64,8 +64,8 @@ def test_fails():
     assert False
 
 def test_process():
-    assert "pytest_kvcluster" in sys.modules
-    assert not {"apiserver", "kvcluster"} & set(sys.modules)
+    ours = {name for name in sys.modules if name.startswith(("apiserver", "kvcluster"))}
+    assert ours == {"kvcluster", "kvcluster.lazy", "kvcluster.pytest_plugin"}
     assert not [finder for finder in sys.meta_path if "kvcluster" in finder.__module__]
 """
     report = run_pytest(project, suite)

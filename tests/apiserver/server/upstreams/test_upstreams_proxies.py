@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 from aiohttp import web
 
+from apiserver.errors import StatusError
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION
 from tests.waiting import WAIT_S
 
@@ -161,7 +162,15 @@ async def test_requests_to_a_node_are_forwarded_to_its_kubelet(send: Send):
         assert (status, json.loads(body)) == (200, {"pods": []})
 
 
-@pytest.mark.parametrize("address", ["127.0.0.1", "::ffff:127.0.0.1", "::ffff:169.254.169.254", "localhost"])
+@pytest.mark.parametrize("address", ["::ffff:127.0.0.1", "::ffff:169.254.169.254", "localhost"])
+async def test_the_status_of_a_pod_cannot_disguise_an_address_of_the_host(client, address):
+    pod = {"metadata": {"name": "loose", "namespace": "shop"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
+    await client.create("pods", pod)
+    with pytest.raises(StatusError, match="status.podIPs"):
+        await client.patch_status("pods", "loose", {"status": {"podIP": address}}, "shop")
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "::1", "169.254.169.254"])
 async def test_the_status_of_a_pod_does_not_lead_to_programs_of_this_machine(send: Send, client, address):
     """A pod whose node has no kubelet is reached directly."""
     pod = {"metadata": {"name": "loose", "namespace": "shop"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}

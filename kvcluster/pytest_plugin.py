@@ -13,8 +13,8 @@ arguments name has changed. With pytest-xdist, each worker has its own clusters.
 The report of a failed test shows the arguments, what is not ready and why, the changes (first those of objects that the test
 names) and the last requests. It leaves out the frames of this project, unless pytest runs with --full-trace.
 
-pytest loads this module in every run of every project. So it is outside of our packages, whose names a project may use for its
-own, and imports them only for tests that use a fixture. It has no assertions: PYTEST_DONT_REWRITE.
+pytest loads this module in every run of every project. So it is not in `apiserver`, a name that a project may use for a
+package of its own, and it imports the clusters only for tests that use a fixture. It has no assertions: PYTEST_DONT_REWRITE.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import pytest
 
 if TYPE_CHECKING:
-    from apiserver.cluster import LocalCluster
-    from kvcluster.cluster import Cluster
+    from apiserver import LocalCluster
+    from kvcluster import Cluster
 
 SEED = 1
 """The default seed. It is always the same, so that a failed test can be repeated."""

@@ -7,7 +7,7 @@ NODE_CLIENT := @kubernetes/client-node@2.0.1
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt --config-settings editable_mode=compat
 # Builds of some packages come months after a new version of Python. pip then tries to compile them, and fails.
 EXPLAIN = { echo 'If a package could not be built: it has no build for this version of Python yet. Remove $(VENV), and choose another one: make PYTHON=python3.13'; exit 1; }
-PROGRAMS := $(wildcard tools/programs/*)
+PROGRAMS := $(wildcard tools/binaries/*)
 RUN_STAMP := $(VENV)/.installed
 TEST_STAMP := $(VENV)/.installed-test
 
@@ -27,13 +27,13 @@ $(BIN)/pip:
 $(RUN_STAMP): pyproject.toml constraints.txt $(PROGRAMS) | $(BIN)/pip
 	@echo 'Installing this project into $(VENV). This happens once, and takes about a minute.'
 	@$(INSTALL) -e . || $(EXPLAIN)
-	@$(BIN)/python tools/programs kubectl etcdctl || true  # the cluster works without them
+	@$(BIN)/python tools/binaries kubectl etcdctl || true  # the cluster works without them
 	@touch $@
 
 $(TEST_STAMP): pyproject.toml constraints.txt $(PROGRAMS) | $(BIN)/pip
 	@echo 'Installing this project and its test tools into $(VENV). This happens once, and takes some minutes.'
 	@$(INSTALL) -e '.[test]' || $(EXPLAIN)
-	@$(BIN)/python tools/programs kubectl etcdctl etcdutl etcd
+	@$(BIN)/python tools/binaries kubectl etcdctl etcdutl etcd
 	@PATH="$(CURDIR)/$(BIN):$$PATH" npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
 	@$(BIN)/python -m compileall -q apiserver kvcluster  # once, instead of in each of the first processes
@@ -62,7 +62,7 @@ test-fast: fast $(TEST_STAMP)  ## Run the tests on the compiled packages (ARGS='
 	  $(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
 slow: $(TEST_STAMP) $(if $(ARGS),,test-fast)  ## Run what `make test` leaves out: more seeds, kubectl on every store, the compiled build
-	@$(BIN)/python tools/programs kubeadm kubelet kube-proxy kube-apiserver || true  # tests/machines needs them
+	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver || true  # tests/machines needs them
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(ARGS)
 
 lint: $(TEST_STAMP)  ## Check style and types
@@ -88,7 +88,7 @@ bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, a
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth_apiserver
 
 bench-scale: $(TEST_STAMP)  ## Measure 5,000 nodes, 50,000 pods, requests and tests, beside an older commit (BEFORE=ef363ddd)
-	@$(BIN)/python tools/programs kube-apiserver kube-controller-manager kube-scheduler || true  # some rows need them
+	@$(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler || true  # some rows need them
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.scale_report $(or $(BEFORE),ef363ddd)
 
 bench-tests: $(TEST_STAMP)  ## Measure what a test pays for a cluster: start, reset, a pod

@@ -8,28 +8,28 @@ from typing import Any
 from setuptools import setup
 
 COMPILED = {
-    "kvcluster": "version raft mvcc lease watch apply member wire rpc disk",
+    "kvcluster": "version raft mvcc lease watch apply member wire rpc wal",
     "kvcluster/client": "codec",
     "kvcluster/encoding": "varints",
     "kvcluster/server": "connections driver",
     "apiserver/client": "objects",
     "apiserver/objects/meta": "apply_merge causes codec compare field_set managed_fields names objects offloading overlay "
     "patches quantity result_cache selectors shape strategic times typed",
-    "apiserver/objects/kinds": "amounts catalogs decoding features fields metadata strategy",
+    "apiserver/objects/kinds": "resource_lists catalogs decoding features fields metadata strategy",
     "apiserver/objects/kinds/core": "pod pod_subresources pod_update",
     "apiserver/objects/kinds/pod_template": "containers environment placement resources template volumes",
     "apiserver/objects/placement": "host_ports nodes resizing resources",
     "apiserver/objects/protobuf": "decoder encoder envelope wire",
     "apiserver/server/registry": "metadata writes",
     "apiserver/server/storage": "interning",
-    "apiserver/scheduler": "affinity_terms cache candidates cycle event_handlers every_node framework node_info pod_info profile "
+    "apiserver/scheduler": "affinity_terms cache candidates cycle event_handlers uncached_plugins framework node_info pod_info profile "
     "queue ratings",
     "apiserver/scheduler/plugins": "balanced_allocation basic image_locality inter_pod_affinity node_affinity "
     "node_resources_fit pod_topology_spread",
 }
-"""{folder: modules and packages in it}: where the servers spend their time, apart from coroutines.
+"""{directory: modules and packages in it}: where the servers spend their time, apart from coroutines.
 
-mypyc makes coroutines no faster, and refuses asynchronous generators and weak references to its classes. So the API server's
+mypyc makes coroutines no faster, and rejects asynchronous generators and weak references to its classes. So the API server's
 packages that wait for the store or for clients stay Python. The same is true of the classes that they use all the time, such as
 requests and the watch cache: compiled, their attributes take interpreted code longer to read.
 
@@ -37,9 +37,9 @@ scheduler/plugin_calls stays Python, because the watchdog looks for its frames t
 
 INTERPRETED = {
     "kvcluster/apply": "attributes auth membership",
-    "kvcluster/disk": "files recovery",
+    "kvcluster/wal": "files recovery",
     "kvcluster/lease": "snapshot",
-    "kvcluster/member": "backup leadership membership restore snapshot_receiver sole_member",
+    "kvcluster/member": "backup leadership membership restore snapshot_receiver force_new_cluster",
     "kvcluster/mvcc": "deferred_free hashing walk",
     "kvcluster/raft": "confchange confstate sanity storage",
     "kvcluster/rpc": "auth cluster downgrade election health learner lock maintenance methods passwords range_stream recipe "
@@ -60,11 +60,11 @@ def compile_options() -> dict[str, Any]:
         return {"setup_requires": ["mypy>=1.13,<3"]}
     from mypyc.build import mypycify
 
-    interpreted = {Path(folder, f"{name}.py") for folder, names in INTERPRETED.items() for name in names.split()}
+    interpreted = {Path(directory, f"{name}.py") for directory, names in INTERPRETED.items() for name in names.split()}
     modules = [
         str(module)
-        for folder, names in COMPILED.items()
-        for path in (Path(folder, name) for name in names.split())
+        for directory, names in COMPILED.items()
+        for path in (Path(directory, name) for name in names.split())
         for module in (sorted(path.rglob("*.py")) if path.is_dir() else [path.with_suffix(".py")])
         if module not in interpreted and module.name != "__init__.py"
     ]

@@ -24,7 +24,7 @@ Causes = Iterable[Cause]
 
 
 class StatusError(Exception):
-    """A request that the server has refused.
+    """A request that the server has rejected.
 
     code: the HTTP status. reason: a word for programs, such as "NotFound" or "Conflict". message: a sentence for people. details:
     the object Status.details.

@@ -1,6 +1,6 @@
 """Starts whole control planes, ours and Kubernetes' own, for benchmarks that compare them.
 
-    python tools/programs kube-apiserver kube-controller-manager kube-scheduler     # needs micromamba, conda or pixi
+    python tools/binaries kube-apiserver kube-controller-manager kube-scheduler     # needs micromamba, conda or pixi
 
 installs Kubernetes' own. Its store is the etcd 3.5.1 of the other benchmarks, in memory.
 """
@@ -19,7 +19,7 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
-from benchmarks.servers import START_TIMEOUT_S, cpu_s, etcd_server, free_port, memory_folder, rss_mb, stop
+from benchmarks.servers import START_TIMEOUT_S, cpu_s, etcd_server, free_port, memory_dir, rss_mb, stop
 from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair
 
 
@@ -63,8 +63,8 @@ def processes_of(root: int) -> list[int]:
 @contextmanager
 def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[ControlPlane]:
     """`apiserver up`, with all nodes ready. python: the interpreter of an environment that has the packages."""
-    with tempfile.TemporaryDirectory() as folder:
-        kubeconfig = Path(folder) / "kubeconfig"
+    with tempfile.TemporaryDirectory() as directory:
+        kubeconfig = Path(directory) / "kubeconfig"
         command = [python, "-P", "-m", "apiserver", "up", "--json", f"--nodes={nodes}", f"--kubeconfig={kubeconfig}"]
         process = subprocess.Popen([*command, *flags], stdout=subprocess.PIPE)
         assert process.stdout is not None
@@ -81,11 +81,11 @@ def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[Contro
 def kubernetes() -> Iterator[ControlPlane]:
     """kube-apiserver, kube-controller-manager and kube-scheduler, without nodes."""
     port = free_port()
-    with etcd_server() as store, memory_folder() as folder:
-        _write_files(folder, f"https://127.0.0.1:{port}")
+    with etcd_server() as store, memory_dir() as directory:
+        _write_files(directory, f"https://127.0.0.1:{port}")
         flags = {
             "kube-apiserver": f"""
-                --etcd-servers=http://{store.endpoint} --bind-address=127.0.0.1 --secure-port={port} --cert-dir={folder}
+                --etcd-servers=http://{store.endpoint} --bind-address=127.0.0.1 --secure-port={port} --cert-dir={directory}
                 --tls-cert-file=server.crt --tls-private-key-file=server.key --client-ca-file=ca.crt
                 --authorization-mode=Node,RBAC --service-account-issuer=https://kubernetes.default.svc
                 --service-account-key-file=server.crt --service-account-signing-key-file=server.key
@@ -93,24 +93,24 @@ def kubernetes() -> Iterator[ControlPlane]:
                 --max-requests-inflight=2000 --max-mutating-requests-inflight=1000
             """,  # WatchList needs a newer etcd
             "kube-controller-manager": f"""
-                --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={folder}
+                --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={directory}
                 --leader-elect=false --service-account-private-key-file=server.key --root-ca-file=ca.crt
                 --kube-api-qps=3000 --kube-api-burst=5000
             """,
             "kube-scheduler": f"""
-                --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={folder}
+                --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={directory}
                 --leader-elect=false --kube-api-qps=3000 --kube-api-burst=5000
             """,
         }
         processes = []
         try:
             for name, text in flags.items():
-                with (folder / f"{name}.log").open("wb") as log:
+                with (directory / f"{name}.log").open("wb") as log:
                     command = [_find(name), *text.split()]
-                    processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=folder))
-            _wait_for_accounts(folder, processes)
+                    processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
+            _wait_for_accounts(directory, processes)
             pids = [*store.pids, *(process.pid for process in processes)]
-            yield ControlPlane(folder / "kubeconfig", lambda: pids)
+            yield ControlPlane(directory / "kubeconfig", lambda: pids)
         finally:
             stop(processes)
 
@@ -119,34 +119,34 @@ def _find(program: str) -> str:
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}"
     found = shutil.which(program, path=path)
     if found is None:
-        raise RuntimeError(f"{program} is missing: {sys.executable} tools/programs {program}")
+        raise RuntimeError(f"{program} is missing: {sys.executable} tools/binaries {program}")
     return found
 
 
-def _write_files(folder: Path, url: str) -> None:
+def _write_files(directory: Path, url: str) -> None:
     """Certificates and keys, and the kubeconfig of an administrator."""
     authority = make_authority()
-    write_pair(folder, "ca", authority)
-    write_pair(folder, "server", issue_serving(authority, ["127.0.0.1"]))
-    write_pair(folder, "admin", issue_client(authority, "admin", ["system:masters"]))
-    user = {"client-certificate": str(folder / "admin.crt"), "client-key": str(folder / "admin.key")}
+    write_pair(directory, "ca", authority)
+    write_pair(directory, "server", issue_serving(authority, ["127.0.0.1"]))
+    write_pair(directory, "admin", issue_client(authority, "admin", ["system:masters"]))
+    user = {"client-certificate": str(directory / "admin.crt"), "client-key": str(directory / "admin.key")}
     kubeconfig = {
         "apiVersion": "v1",
         "kind": "Config",
         "current-context": "bench",
         "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": "admin"}}],
-        "clusters": [{"name": "bench", "cluster": {"server": url, "certificate-authority": str(folder / "ca.crt")}}],
+        "clusters": [{"name": "bench", "cluster": {"server": url, "certificate-authority": str(directory / "ca.crt")}}],
         "users": [{"name": "admin", "user": user}],
     }
-    (folder / "kubeconfig").write_text(json.dumps(kubeconfig))
+    (directory / "kubeconfig").write_text(json.dumps(kubeconfig))
 
 
-def _wait_for_accounts(folder: Path, processes: list[subprocess.Popen[bytes]]) -> None:
+def _wait_for_accounts(directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
     """Pods can be created as soon as the controllers have made the service account of their namespace."""
-    command = [_find("kubectl"), f"--kubeconfig={folder / 'kubeconfig'}", "get", "serviceaccount/default"]
+    command = [_find("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", "serviceaccount/default"]
     deadline = time.monotonic() + 3 * START_TIMEOUT_S
     while subprocess.run(command, capture_output=True).returncode:
         if time.monotonic() > deadline or any(process.poll() is not None for process in processes):
-            texts = [path.read_text()[-1000:] for path in folder.glob("*.log")]
+            texts = [path.read_text()[-1000:] for path in directory.glob("*.log")]
             raise RuntimeError("Kubernetes' control plane did not start:\n" + "\n".join(texts))
         time.sleep(0.2)

@@ -34,10 +34,10 @@ WORKS = {
 NAMES = tuple(f"go_{work}" for work in WORKS)
 
 
-def build(folder: Path) -> Path:
+def build(directory: Path) -> Path:
     """Builds the client and returns the path of the program. Raises CalledProcessError."""
-    program = folder / "go_client"
-    options = {"GOPATH": "/usr/share/gocode", "GOCACHE": str(folder / "cache"), **os.environ, "GO111MODULE": "off"}
+    program = directory / "go_client"
+    options = {"GOPATH": "/usr/share/gocode", "GOCACHE": str(directory / "cache"), **os.environ, "GO111MODULE": "off"}
     subprocess.run(["go", "build", "-o", str(program), str(SOURCE)], env=options, check=True)
     return program
 
@@ -59,8 +59,8 @@ def main(pairs: int = 3, python: str = sys.executable) -> None:
     if shutil.which("go") is None:
         print("skipped: the Go client needs a Go compiler", file=sys.stderr)
         return
-    with tempfile.TemporaryDirectory(prefix="bench-go-") as folder:
-        program = build(Path(folder))
+    with tempfile.TemporaryDirectory(prefix="bench-go-") as directory:
+        program = build(Path(directory))
         for work, title in WORKS.items():
             measure = partial(_measure, program, work)
             ours = partial(kvcluster_server, python=python)

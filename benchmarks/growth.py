@@ -21,7 +21,7 @@ from typing import Any
 from benchmarks.pairs import RESULTS, write
 from benchmarks.servers import Server, etcd_server, kvcluster_server
 from benchmarks.works import UNARY, WATCH
-from kvcluster.load import Plan, run_plan
+from kvcluster.bench import Plan, run_plan
 
 PICTURE = Path(__file__).parent.parent / "docs" / "growth.png"
 KEYS = (1_000, 10_000, 100_000, 1_000_000)

@@ -18,7 +18,7 @@ from benchmarks.pairs import write
 from benchmarks.servers import Server, kvcluster_server
 from benchmarks.works import WATCH
 from kvcluster import pb
-from kvcluster.load import run_plan
+from kvcluster.bench import run_plan
 from kvcluster.wire import ClientConnection
 
 

@@ -17,7 +17,7 @@ from benchmarks.pairs import write
 from benchmarks.servers import Server, etcd_server, kvcluster_server
 from benchmarks.works import UNARY
 from kvcluster import connect
-from kvcluster.load import Plan, run_plan
+from kvcluster.bench import Plan, run_plan
 
 CHURN = replace(UNARY, total=50_000, warm_up_s=0.0)
 KEYS = replace(UNARY, total=1_000_000, warm_up_s=0.0, key_space_size=1_000_000, sequential_keys=True, clients=128)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.servers import Server
-from kvcluster.load import Plan, run_plan
+from kvcluster.bench import Plan, run_plan
 
 README = Path(__file__).parent / "README.md"
 RESULTS = README.with_name("results")

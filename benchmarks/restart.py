@@ -21,9 +21,9 @@ from typing import Any
 
 from benchmarks.memory import KEYS
 from benchmarks.pairs import write
-from benchmarks.servers import cpu_s, disk_folder, etcd_binary, member_flags, wait_healthy
+from benchmarks.servers import cpu_s, disk_dir, etcd_binary, member_flags, wait_healthy
 from benchmarks.startup import PAUSE_S, is_ready
-from kvcluster.load import run_plan
+from kvcluster.bench import run_plan
 
 NAME = "restart"
 
@@ -59,9 +59,9 @@ def _restart(command: list[str], port: int) -> tuple[float, float]:
 def main(pairs: int = 3) -> dict[str, Any]:
     ports, flags = member_flags(1)
     port = ports[0]
-    with disk_folder() as folder:
-        ours = [sys.executable, "-m", "kvcluster", "serve", *flags[0], "--data-dir", str(Path(folder, "ours"))]
-        etcd = [etcd_binary(), *flags[0], "--data-dir", str(Path(folder, "etcd")), "--log-level", "error"]
+    with disk_dir() as directory:
+        ours = [sys.executable, "-m", "kvcluster", "serve", *flags[0], "--data-dir", str(Path(directory, "ours"))]
+        etcd = [etcd_binary(), *flags[0], "--data-dir", str(Path(directory, "etcd")), "--log-level", "error"]
         commands = ours, [*etcd, "--quota-backend-bytes", str(8 * 1024**3)]
         for command in commands:
             _fill(command, port)

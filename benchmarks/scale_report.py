@@ -3,7 +3,7 @@
     python -m benchmarks.scale_report BEFORE         # a commit; takes about half an hour
 
 Both commits are installed in new environments, as users do it. The compiled build takes part if `make fast` has made it, and
-Kubernetes' own API server if `tools/programs` has installed it.
+Kubernetes' own API server if `tools/binaries` has installed it.
 
 A shared machine is a third faster in one minute than in the next. So the versions get their pods at the same time, on the same
 processor: then the ratio of their CPU times varies by a few percent. In the other measurements they take turns.
@@ -79,10 +79,10 @@ if __name__ == "__main__":
 """A test for pytest, and a script that runs it once and then as often as its argument says."""
 
 
-def install(commit: str, folder: Path) -> str:
+def install(commit: str, directory: Path) -> str:
     """Installs a commit and pytest in a new environment. Returns its interpreter."""
-    source, python = folder / "source", str(folder / "bin/python")
-    subprocess.run([sys.executable, "-m", "venv", folder], check=True)
+    source, python = directory / "source", str(directory / "bin/python")
+    subprocess.run([sys.executable, "-m", "venv", directory], check=True)
     source.mkdir()
     files = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "-xC", source], input=files, check=True)
@@ -171,19 +171,19 @@ def measure_txn(store: Server) -> dict[str, float]:
     return {"txn": asyncio.run(measure_plan(plan)).throughput}
 
 
-def run(command: list[str], folder: Path | None = None) -> tuple[float, float, bytes]:
+def run(command: list[str], directory: Path | None = None) -> tuple[float, float, bytes]:
     """The seconds that a command takes, its CPU time, and what it prints. No bytecode is written: each run is a first one."""
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
     busy_s, began_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.monotonic()
-    output = subprocess.run(command, cwd=folder, env=environment, stdout=subprocess.PIPE, check=True).stdout
+    output = subprocess.run(command, cwd=directory, env=environment, stdout=subprocess.PIPE, check=True).stdout
     return time.monotonic() - began_s, sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - busy_s, output
 
 
-def measure_tests(folder: Path, python: str) -> dict[str, float]:
-    (folder / "test_web.py").write_text(TEST)
-    test_s = run([python, "-m", "pytest", "-q", "test_web.py"], folder)[1]
-    script_s = run([python, "test_web.py", "0"], folder)[1]
-    further_s = float(run([python, "test_web.py", str(FURTHER_TESTS)], folder)[2])
+def measure_tests(directory: Path, python: str) -> dict[str, float]:
+    (directory / "test_web.py").write_text(TEST)
+    test_s = run([python, "-m", "pytest", "-q", "test_web.py"], directory)[1]
+    script_s = run([python, "test_web.py", "0"], directory)[1]
+    further_s = float(run([python, "test_web.py", str(FURTHER_TESTS)], directory)[2])
     return {"first test": test_s / script_s, "further test": further_s / FURTHER_TESTS * 1e3}
 
 
@@ -216,10 +216,10 @@ def table_rows(reports: Reports) -> Iterator[str]:
     yield row("txn of the store, against etcd 3.5.1", "txn", "{:.2f} ×")
 
 
-def measure_all(pythons: Pythons, folder: Path) -> Reports:
+def measure_all(pythons: Pythons, directory: Path) -> Reports:
     reports = {version: Report(version) for version in pythons}
     pure = {version: pythons[version] for version in ("before", "now")}
-    for version, rounds in take_turns(pure, partial(measure_tests, folder)).items():
+    for version, rounds in take_turns(pure, partial(measure_tests, directory)).items():
         for work, unit in (("first test", "times a script"), ("further test", "ms of CPU")):
             reports[version].add(work, statistics.median(each[work] for each in rounds), unit)
     stores = {version: partial(kvcluster_server, python=python) for version, python in pythons.items()}
@@ -236,12 +236,12 @@ def measure_all(pythons: Pythons, folder: Path) -> Reports:
 
 def main(before: str) -> None:
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        pythons = {"before": install(before, folder / "before"), "now": install("HEAD", folder / "now")}
+        directory = Path(name)
+        pythons = {"before": install(before, directory / "before"), "now": install("HEAD", directory / "now")}
         if COMPILED.exists():
             pythons["compiled"] = str(COMPILED)
-        (folder / "tests").mkdir()
-        reports = measure_all(pythons, folder / "tests")
+        (directory / "tests").mkdir()
+        reports = measure_all(pythons, directory / "tests")
     write("scale", {"work": "scale", "processors": os.cpu_count(), **reports})
     head = f"{datetime.date.today().isoformat()}, {os.cpu_count()} processors. *Before* is commit {before}."
     write_table("scale", "\n".join([head, "", *table_rows(reports)]))

@@ -129,12 +129,14 @@ def member_flags(members: int) -> tuple[list[int], list[list[str]]]:
 
 @contextmanager
 def kvcluster_server(members: int = 1, *, on_disk: bool = False, python: str = sys.executable) -> Iterator[Server]:
-    """python: has the packages installed. -P: without it, Python would prefer those in the current folder."""
+    """python: has the packages installed. -P: without it, Python would prefer those in the current directory."""
     clients, flags = member_flags(members)
     commands = [[python, "-P", "-m", "kvcluster", "serve", *each] for each in flags]
-    with disk_folder() as folder:
+    with disk_dir() as directory:
         if on_disk:
-            commands = [[*command, "--data-dir", str(folder / str(number))] for number, command in enumerate(commands)]
+            commands = [
+                [*command, "--data-dir", str(directory / str(number))] for number, command in enumerate(commands)
+            ]
         with running("kvcluster", commands, clients) as server:
             yield server
 
@@ -148,33 +150,33 @@ def etcd_binary() -> str:
 
 
 @contextmanager
-def memory_folder() -> Iterator[Path]:
-    """A temporary folder on tmpfs, if the system has one."""
+def memory_dir() -> Iterator[Path]:
+    """A temporary directory on tmpfs, if the system has one."""
     shm = Path("/dev/shm")
-    folder = tempfile.mkdtemp(prefix="bench-etcd-", dir=shm if shm.is_dir() else None)
+    directory = tempfile.mkdtemp(prefix="bench-etcd-", dir=shm if shm.is_dir() else None)
     try:
-        yield Path(folder)
+        yield Path(directory)
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 @contextmanager
-def disk_folder() -> Iterator[Path]:
-    """A temporary folder in /var/tmp, because /tmp may be in memory."""
-    folder = tempfile.mkdtemp(prefix="bench-disk-", dir="/var/tmp" if Path("/var/tmp").is_dir() else None)
+def disk_dir() -> Iterator[Path]:
+    """A temporary directory in /var/tmp, because /tmp may be in memory."""
+    directory = tempfile.mkdtemp(prefix="bench-disk-", dir="/var/tmp" if Path("/var/tmp").is_dir() else None)
     try:
-        yield Path(folder)
+        yield Path(directory)
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 @contextmanager
 def etcd_server(members: int = 1, *, on_disk: bool = False) -> Iterator[Server]:
     clients, flags = member_flags(members)
-    with disk_folder() if on_disk else memory_folder() as folder:
+    with disk_dir() if on_disk else memory_dir() as directory:
         commands = [
             [
-                etcd_binary(), "--data-dir", str(folder / str(number)), "--log-level", "error",
+                etcd_binary(), "--data-dir", str(directory / str(number)), "--log-level", "error",
                 "--quota-backend-bytes", str(8 * 1024**3), *each, *([] if on_disk else ["--unsafe-no-fsync"]),
             ]
             for number, each in enumerate(flags)

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.pairs import write
-from benchmarks.servers import etcd_binary, member_flags, memory_folder, stop
+from benchmarks.servers import etcd_binary, member_flags, memory_dir, stop
 from kvcluster import pb
 from kvcluster.wire import ClientConnection, Outcome
 
@@ -76,9 +76,17 @@ def start_ours(members: int) -> float:
 
 def start_etcd(members: int) -> float:
     ports, flags = member_flags(members)
-    with memory_folder() as folder:
+    with memory_dir() as directory:
         commands = [
-            [etcd_binary(), "--data-dir", str(folder / str(number)), "--unsafe-no-fsync", "--log-level", "error", *each]
+            [
+                etcd_binary(),
+                "--data-dir",
+                str(directory / str(number)),
+                "--unsafe-no-fsync",
+                "--log-level",
+                "error",
+                *each,
+            ]
             for number, each in enumerate(flags)
         ]
         return start_ms(commands, ports)

@@ -1,7 +1,7 @@
 """Measures puts, reads, transactions and watches on our server and on etcd 3.5.1: `python -m benchmarks.works [NAME [PAIRS]]`
 
 WORKS lists the workloads. Most have 32 callers on 4 connections and values of 256 bytes; reads are
-linearizable. The load comes from kvcluster.load, like that of `kvcluster bench`, which can measure any server.
+linearizable. The load comes from kvcluster.bench, like that of `kvcluster bench`, which can measure any server.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from benchmarks.pairs import Figures, measure_plan, run_pairs
 from benchmarks.servers import Server, etcd_server, kvcluster_server
-from kvcluster.load import Plan
+from kvcluster.bench import Plan
 
 UNARY = Plan(
     workload="put", endpoints=["127.0.0.1:0"], conns=4, clients=32, total=40_000, warm_up_s=0.5,

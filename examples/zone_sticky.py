@@ -1,6 +1,6 @@
 """A scheduler plugin that prefers the nodes of one zone.
 
-The base class is optional: it lets type checkers verify `score`. Run a cluster with it from the folder above:
+The base class is optional: it lets type checkers verify `score`. Run a cluster with it from the directory above:
 
     apiserver up --scheduler-plugin examples.zone_sticky:ZoneSticky=10
 

@@ -317,8 +317,8 @@ class LostDataError(KvClusterError):
 
     def __init__(self, noticed: str) -> None:
         super().__init__(
-            f"data of this cluster was lost: {noticed}. Was the data folder of a member replaced by an older copy? Remove that "
-            "member (etcdctl member remove), add it again, and start it with an empty data folder"
+            f"data of this cluster was lost: {noticed}. Was the data directory of a member replaced by an older copy? Remove that "
+            "member (etcdctl member remove), add it again, and start it with an empty data directory"
         )
 
 

@@ -7,7 +7,7 @@ is expected.
 Supported: contexts, http and https servers, CA certificates and client certificates (file or data), insecure-skip-tls-verify,
 tls-server-name, bearer tokens (value or file), and exec plugins, which are run once: the client has to be created again when
 their token expires.
-Refused: auth providers, passwords and impersonation (`as`), because without them the client would connect as somebody else.
+Rejected: auth providers, passwords and impersonation (`as`), because without them the client would connect as somebody else.
 Source of the format: client-go tools/clientcmd/api/v1 and pkg/apis/clientauthentication/v1.
 """
 
@@ -22,7 +22,7 @@ import subprocess
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from kvcluster.process.private_folder import keep_private
+from kvcluster.process.private_dir import keep_private
 from kvcluster.process.user_files import read_file, read_text_file
 from kvcluster.security.trust import build_client_context, load_certificate
 
@@ -69,9 +69,9 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
     of_cluster, of_user = f"{file}: cluster {cluster_name!r}", f"{file}: user {user_name!r}"
     if user.get("exec"):
         user = {**user, **_run_plugin(file, f"{file}: user {user_name!r}: exec", user["exec"])}
-    for refused in ("auth-provider", "username", "as"):
-        if user.get(refused):
-            raise KubeconfigError(f"{of_user}: {refused} is not supported; use a token or a client certificate")
+    for rejected in ("auth-provider", "username", "as"):
+        if user.get(rejected):
+            raise KubeconfigError(f"{of_user}: {rejected} is not supported; use a token or a client certificate")
     server = str(cluster.get("server") or "").rstrip("/")
     if not server.startswith(("http://", "https://")):
         raise KubeconfigError(f"{of_cluster}: server {server!r} is not an http:// or https:// URL")

@@ -1,7 +1,7 @@
 """Compiles proto/*.proto into kvcluster/pb: one descriptor set and one stub file.
 
 The descriptor set is data: nothing generated is imported at run time, so the messages can live in a descriptor pool
-of their own (see kvcluster/pb/__init__.py). `make proto` runs this; tests/house checks that the result is fresh.
+of their own (see kvcluster/pb/__init__.py). `make proto` runs this; tests/architecture checks that the result is fresh.
 
     python proto/build.py            write kvcluster/pb/descriptors.binpb and kvcluster/pb/__init__.pyi
     python proto/build.py --check    exit 1 if either file is stale
@@ -28,8 +28,8 @@ _SCALARS = {
 
 def compile_descriptors() -> bytes:
     """The serialized FileDescriptorSet of every .proto file, in dependency order, without source comments."""
-    with tempfile.TemporaryDirectory() as folder:
-        out = Path(folder) / "set"
+    with tempfile.TemporaryDirectory() as directory:
+        out = Path(directory) / "set"
         names = sorted(path.name for path in HERE.glob("*.proto"))
         code = protoc.main(["protoc", f"-I{HERE}", "--include_imports", f"--descriptor_set_out={out}", *names])
         if code:

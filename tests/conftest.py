@@ -44,7 +44,7 @@ def pytest_xdist_auto_num_workers() -> int:
 def pytest_make_collect_report(
     collector: pytest.Collector,
 ) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
-    """Each worker begins with other folders, so that in a fresh clone they share the work of compiling the tests."""
+    """Each worker begins with other directories, so that in a fresh clone they share the work of compiling the tests."""
     report = yield
     if isinstance(collector, pytest.Dir) and report.result:
         worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:])

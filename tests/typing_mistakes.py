@@ -23,9 +23,9 @@ from apiserver.scheduler import (
     WeightedPlugin,
 )
 from kvcluster import Cluster, Compare, ProcessCluster
+from kvcluster.bench import Plan
 from kvcluster.client import READ, RemoteClient
 from kvcluster.client.sync import SyncClient
-from kvcluster.load import Plan
 
 
 def create_clusters() -> None:

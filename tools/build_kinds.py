@@ -1,6 +1,6 @@
 """Writes the tables about Kubernetes, in apiserver/objects: kinds/schemas.json, kinds/resources.json, protobuf/messages.json.
 
-    python tools/build_kinds.py PACKAGES    write them; PACKAGES is a folder into which pip has installed kinds.txt
+    python tools/build_kinds.py PACKAGES    write them; PACKAGES is a directory into which pip has installed kinds.txt
     python tools/build_kinds.py --check     exit 1 if one was edited by hand, or is older than what it is made from
 
 `make kinds` runs this. What no package has is written in kinds.toml.

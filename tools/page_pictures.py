@@ -1,4 +1,4 @@
-"""Makes pictures of the page that shows a cluster, for the people who change it: python tools/page_pictures.py FOLDER
+"""Makes pictures of the page that shows a cluster, for the people who change it: python tools/page_pictures.py DIR
 
 The animation page.gif is for the README.
 """
@@ -53,11 +53,11 @@ FRAME_S = 0.1
 class Studio:
     """A cluster and a browser that looks at it."""
 
-    def __init__(self, browser: Browser, cluster: AsyncLocalCluster, thread: LoopThread, folder: Path) -> None:
+    def __init__(self, browser: Browser, cluster: AsyncLocalCluster, thread: LoopThread, directory: Path) -> None:
         self._browser = browser
         self.cluster = cluster
         self.run = thread.run
-        self._folder = folder
+        self._directory = directory
 
     def apply(self, text: str, replicas: int = 3, image: str = "hello:1") -> None:
         people = ObjectCommands(self.cluster.client(user_agent="kubectl"), manager="kubectl")
@@ -77,7 +77,7 @@ class Studio:
 
     def take(self, name: str, page: Page) -> None:
         time.sleep(1.5)  # until nothing moves
-        page.screenshot(path=self._folder / f"{name}.png")
+        page.screenshot(path=self._directory / f"{name}.png")
 
     def take_all(self, name: str) -> None:
         for suffix, size, is_dark in (
@@ -88,12 +88,12 @@ class Studio:
 
 
 @contextmanager
-def open_studio(browser: Browser, folder: Path, nodes: int) -> Iterator[Studio]:
+def open_studio(browser: Browser, directory: Path, nodes: int) -> Iterator[Studio]:
     thread = LoopThread("the cluster")
     cluster = AsyncLocalCluster(nodes=nodes, members=3, seed=1)
     thread.run(cluster.start)
     thread.run(cluster.wait_ready)
-    yield Studio(browser, cluster, thread, folder)
+    yield Studio(browser, cluster, thread, directory)
     thread.run(cluster.stop)
     thread.stop()
 
@@ -131,12 +131,12 @@ def film(studio: Studio, file: Path) -> None:
     reduced[0].save(file, save_all=True, append_images=reduced[1:], duration=[*durations, 3000], loop=0, optimize=True)
 
 
-def main(folder: Path) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
+def main(directory: Path) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
-        with open_studio(browser, folder, 3) as studio:
-            film(studio, folder / "page.gif")
+        with open_studio(browser, directory, 3) as studio:
+            film(studio, directory / "page.gif")
             studio.apply(HELLO + SERVICE)
             studio.run(studio.cluster.objects.wait, "deployment/hello", "Available")
             studio.take_all("quiet")
@@ -165,7 +165,7 @@ def main(folder: Path) -> None:
             with studio.page() as page:
                 page.get_by_role("region", name="node node-1, NotReady").wait_for(timeout=1000 * LOST_S)
                 studio.take("lost-node", page)
-        with open_studio(browser, folder, 30) as studio:
+        with open_studio(browser, directory, 30) as studio:
             studio.apply(HELLO + SERVICE, replicas=100)
             studio.run(studio.cluster.objects.wait, "deployment/hello", "Available")
             time.sleep(3)

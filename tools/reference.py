@@ -1,4 +1,4 @@
-"""Writes docs/reference.md from the docstrings: `make reference`. Refuses if a docstring leaves out an argument.
+"""Writes docs/reference.md from the docstrings: `make reference`. Rejects if a docstring leaves out an argument.
 
 Docstrings describe arguments in two forms, which become lists: "name: text" at the beginning of a sentence, and lines of aligned
 columns. An argument that several methods share is described by their class.
@@ -22,9 +22,9 @@ import kvcluster
 import kvcluster.pytest_plugin
 from apiserver.cluster import handles
 from apiserver.diagnosis.history import Change, History
-from apiserver.server.traffic import LoggedRequest
-from apiserver.server.traffic.rules import Chance
-from apiserver.server.traffic.watches import WatchMatch
+from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.fault_injection.rules import Chance
+from apiserver.server.fault_injection.watches import WatchMatch
 from kvcluster.client import RangeOptions
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/reference.md"

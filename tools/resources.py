@@ -15,10 +15,10 @@ Facts = dict[str, Any]
 VERBS = {"post": "create", "put": "update"}
 
 
-def read_classes(folder: Path) -> list[Facts]:
+def read_classes(directory: Path) -> list[Facts]:
     """The arguments of each ApiInfo(…) in the modules, and whether the resource is in namespaces."""
     found = []
-    for path in sorted(folder.glob("*_v?.py")):
+    for path in sorted(directory.glob("*_v?.py")):
         for node in ast.parse(path.read_text()).body:
             if isinstance(node, ast.ClassDef):
                 call = next(

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import gc
 
-from kvcluster.process.ending import ending_at_once
+from kvcluster.process.fast_exit import fast_exit
 
 COLLECT_AFTER = 20_000
 """New objects between two garbage collections. With Python's 700 they take a tenth of the time of a start."""
@@ -25,7 +25,7 @@ COLLECT_AFTER = 20_000
 def main() -> None:
     """Entry point of the console script."""
     gc.set_threshold(COLLECT_AFTER)
-    with ending_at_once():
+    with fast_exit():
         from apiserver.cli.app import app
 
         app()

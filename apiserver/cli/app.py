@@ -33,7 +33,7 @@ RunningCluster = Annotated[
     Path | None,
     typer.Option(
         "--kubeconfig",
-        help="Kubeconfig file of the cluster. Default: the cluster of `up --detach`, else that of `up` in this folder.",
+        help="Kubeconfig file of the cluster. Default: the cluster of `up --detach`, else that of `up` in this directory.",
     ),
 ]
 NamespaceOfObject = Annotated[
@@ -42,7 +42,7 @@ NamespaceOfObject = Annotated[
 ]
 StateDir = Annotated[
     Path | None,
-    typer.Option(help="Folder of a cluster in the background. Default: $XDG_STATE_HOME/kvcluster/apiserver."),
+    typer.Option(help="Directory of a cluster in the background. Default: $XDG_STATE_HOME/kvcluster/apiserver."),
 ]
 Devices = Annotated[
     list[str],
@@ -186,7 +186,7 @@ def try_(
     manifests: Annotated[
         list[Path],
         typer.Argument(
-            metavar="PATH...", help='Files or folders with manifests, or kustomizations; "-": standard input.'
+            metavar="PATH...", help='Files or directories with manifests, or kustomizations; "-": standard input.'
         ),
     ],
     nodes: Annotated[int, typer.Option(min=1, max=5000, help="Number of simulated nodes.")] = 3,
@@ -207,10 +207,10 @@ def try_(
 ) -> None:
     """Find mistakes in manifests with a new cluster.
 
-    Prints what is refused, what the server warns about, and what never becomes ready. Exit code 1 if there are mistakes, 2 if
+    Prints what is rejected, what the server warns about, and what never becomes ready. Exit code 1 if there are mistakes, 2 if
     the manifests could not be tried.
     """
-    from apiserver.cli.trying import run_try
+    from apiserver.cli.manifest_check import run_try
 
     raise typer.Exit(run_try(manifests, nodes, devices, service, output, summary))
 

@@ -1,6 +1,6 @@
-"""The state folder of a cluster in the background, and `apiserver down`, which ends the cluster.
+"""The state directory of a cluster in the background, and `apiserver down`, which ends the cluster.
 
-`apiserver up --detach` (detached.py) runs an ordinary `apiserver up --json` in the background. The state folder has the same
+`apiserver up --detach` (detached.py) runs an ordinary `apiserver up --json` in the background. The state directory has the same
 format as that of `kvcluster up` (kvcluster/cluster/state.py).
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import StateFolder, default_state_dir, end_cluster
+from kvcluster.cluster import StateDir, default_state_dir, end_cluster
 from kvcluster.errors import KvClusterError
 from kvcluster.terminal import say
 
@@ -17,15 +17,15 @@ STOP_S = 30.0
 """A cluster of several processes needs some seconds to end."""
 
 
-def open_folder(state_dir: Path | None) -> StateFolder:
-    return StateFolder(state_dir or default_state_dir() / "apiserver", "apiserver up --detach", "apiserver down")
+def open_dir(state_dir: Path | None) -> StateDir:
+    return StateDir(state_dir or default_state_dir() / "apiserver", "apiserver up --detach", "apiserver down")
 
 
 def run_down(state_dir: Path | None) -> int:
     """Ends the cluster and returns the exit code."""
 
     async def command() -> int:
-        await end_cluster(open_folder(state_dir), STOP_S)
+        await end_cluster(open_dir(state_dir), STOP_S)
         say("ended the cluster")
         return 0
 

@@ -1,7 +1,7 @@
 """Finds the running cluster that a command is for.
 
 Without --kubeconfig it is the cluster that `apiserver up --detach` runs in the background, else the one that `apiserver up` runs
-in the current folder. The user's own kubeconfig is never read: it may belong to a production cluster.
+in the current directory. The user's own kubeconfig is never read: it may belong to a production cluster.
 """
 
 from __future__ import annotations
@@ -10,12 +10,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from apiserver.cli.addresses import Addresses, parse_addresses
-from apiserver.cli.background import open_folder
+from apiserver.cli.background import open_dir
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.client import Client
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import ClusterError, is_alive
-from kvcluster.process.private_folder import is_locked
+from kvcluster.process.private_dir import is_locked
 
 KUBECONFIG = Path(".kvcluster/kubeconfig")
 """Where `apiserver up` writes the kubeconfig. If another cluster uses it, this one gets kubeconfig-2, and so on."""
@@ -25,12 +25,12 @@ def find_kubeconfig(named: Path | None = None) -> Path:
     """The file that the user has named, or the kubeconfig of the cluster that runs here. Raises ClusterError if there is none."""
     if named is not None:
         return named
-    if any(is_alive(process.pid, process.started) for process in open_folder(None).members()):
+    if any(is_alive(process.pid, process.started) for process in open_dir(None).members()):
         return Path(find_addresses(None).kubeconfig)
     found = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]
     if len(found) > 1:
         raise ClusterError(
-            f"{len(found)} clusters run in this folder; name one with --kubeconfig: {', '.join(map(str, found))}"
+            f"{len(found)} clusters run in this directory; name one with --kubeconfig: {', '.join(map(str, found))}"
         )
     if not found:
         raise ClusterError("no cluster is running here; start one with `apiserver up`, or name one with --kubeconfig")
@@ -49,10 +49,10 @@ def run_on_cluster(kubeconfig: Path | None, command: Callable[[Client], Awaitabl
 
 def find_addresses(state_dir: Path | None) -> Addresses:
     """The addresses of the cluster in the background. Raises ClusterError if there is none, or if it is not ready."""
-    folder = open_folder(state_dir)
-    (process,) = folder.check_members()
+    directory = open_dir(state_dir)
+    (process,) = directory.check_members()
     if not is_alive(process.pid, process.started):
         raise ClusterError(f"the cluster has ended by itself; its log: {process.log}")
-    if not folder.ready_file.exists():
+    if not directory.ready_file.exists():
         raise ClusterError("the cluster is starting")
-    return parse_addresses(folder.ready_file.read_text())
+    return parse_addresses(directory.ready_file.read_text())

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.cli.addresses import parse_addresses
-from apiserver.cli.background import STOP_S, open_folder
+from apiserver.cli.background import STOP_S, open_dir
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.cli.clusters import find_addresses
 from apiserver.client import is_ready
 from apiserver.diagnosis.changes import find_alarms
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import MemberProcess, StateFolder, end_cluster, start_of
-from kvcluster.process.private_folder import write_private_file
+from kvcluster.cluster import MemberProcess, StateDir, end_cluster, start_of
+from kvcluster.process.private_dir import write_private_file
 from kvcluster.terminal import say
 
 
@@ -28,9 +28,9 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
     """
 
     async def command() -> int:
-        folder = open_folder(state_dir)
-        folder.claim()
-        process, log = _spawn(folder, arguments)
+        directory = open_dir(state_dir)
+        directory.claim()
+        process, log = _spawn(directory, arguments)
         line = ""
         try:
             assert process.stdout is not None
@@ -39,10 +39,10 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             say(log.read_text(errors="replace"), file=sys.stderr, end="")
             if not line:
                 return process.wait() or 1
-            write_private_file(folder.ready_file, line)  # the address of the test API is a secret
+            write_private_file(directory.ready_file, line)  # the address of the test API is a secret
         finally:
             if not line:
-                await end_cluster(folder, STOP_S)
+                await end_cluster(directory, STOP_S)
         if as_json:
             say(line, end="")
         else:
@@ -59,10 +59,10 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
     return run_command(command, *KNOWN_ERRORS, program="apiserver", stop_s=STOP_S)
 
 
-def _spawn(folder: StateFolder, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:
+def _spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:
     """Returns the process, whose standard output is a pipe, and its log."""
-    log = folder.path / "apiserver.log"
-    command = ["apiserver", "up", f"--kubeconfig={folder.path / 'kubeconfig'}", *arguments, "--json"]
+    log = directory.path / "apiserver.log"
+    command = ["apiserver", "up", f"--kubeconfig={directory.path / 'kubeconfig'}", *arguments, "--json"]
     with log.open("wb") as out:
         process = subprocess.Popen(
             [sys.executable, "-m", *command],
@@ -72,7 +72,7 @@ def _spawn(folder: StateFolder, arguments: Sequence[str]) -> tuple[subprocess.Po
             start_new_session=True,
             text=True,
         )
-    folder.write([MemberProcess("apiserver", process.pid, start_of(process.pid), "", "", str(log))])
+    directory.write([MemberProcess("apiserver", process.pid, start_of(process.pid), "", "", str(log))])
     return process, log
 
 

@@ -19,7 +19,7 @@ def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
 
 
 def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    """{"objects": 2, "findings": [{"problem": "refused", "object": "deployment/web", "file": …, "why": …, "isMistake": true}]}"""
+    """{"objects": 2, "findings": [{"problem": "rejected", "object": "deployment/web", "file": …, "why": …, "isMistake": true}]}"""
     found = [
         {"problem": problem, "object": manifest.name, "file": manifest.file, "why": why, "isMistake": is_mistake}
         for problem, manifest, why, is_mistake in findings

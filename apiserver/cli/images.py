@@ -17,13 +17,13 @@ app = typer.Typer(no_args_is_help=True, help="Build, load, run and list images f
 
 @app.command()
 def build(
-    folder: Path = typer.Argument(help="Folder with the Dockerfile."),
+    directory: Path = typer.Argument(help="Directory with the Dockerfile."),
     tag: str = typer.Option(..., "--tag", "-t", help="Name of the image, such as web:1."),
 ) -> None:
     """Build an image from a Dockerfile, with buildah, podman or docker. Pods then find it by its name."""
     from apiserver.nodes.runtimes.cri import build_image  # here and below, because no other command needs it
 
-    _print_names(partial(build_image, tag, folder))
+    _print_names(partial(build_image, tag, directory))
 
 
 @app.command()
@@ -70,7 +70,7 @@ def run(
     """Run one container of an image, without a cluster, until it ends or Ctrl-C."""
     from apiserver.cluster import check_runtime, run_container
     from apiserver.nodes.runtimes import RuntimeFailure
-    from apiserver.nodes.runtimes.node_network import NamespacesRefusedError
+    from apiserver.nodes.runtimes.node_network import NamespacesRejectedError
     from kvcluster.cli.running import run_command
 
     ports = dict(map(_parse_port, port))
@@ -84,7 +84,7 @@ def run(
         return await run_container(name, write, command=command or (), ports=ports)
 
     raise typer.Exit(
-        run_command(start, RuntimeFailure, NamespacesRefusedError, ValueError, OSError, program="apiserver")
+        run_command(start, RuntimeFailure, NamespacesRejectedError, ValueError, OSError, program="apiserver")
     )
 
 

@@ -66,7 +66,7 @@ class UpOptions(NamedTuple):
     processes: Annotated[bool, Flag("Run each part as a process of its own.")] = False
     data_dir: Annotated[
         Path | None,
-        Flag("Folder to keep the data in, for the next `up`; implies --processes. Default: in memory only."),
+        Flag("Directory to keep the data in, for the next `up`; implies --processes. Default: in memory only."),
     ] = None
     from_snapshot: Annotated[
         Path | None,
@@ -86,7 +86,7 @@ class UpOptions(NamedTuple):
     manifests: Annotated[
         tuple[Path, ...],
         Flag(
-            'File or folder with manifests, or kustomization, to apply at the start; "-": standard input. Can be repeated.',
+            'File or directory with manifests, or kustomization, to apply at the start; "-": standard input. Can be repeated.',
             name="apply",
         ),
     ] = ()

@@ -74,9 +74,9 @@ def _runs_programs(node: dict[str, Any]) -> bool:
 
 def _clients_line() -> str:
     """How to get kubectl and etcdctl in another terminal; "" if they are installed there."""
-    folder = Path(sys.executable).parent
-    if sys.prefix != sys.base_prefix and (folder / "kubectl").exists():
-        return f"  export PATH={folder}:$PATH   # kubectl and etcdctl\n"
+    directory = Path(sys.executable).parent
+    if sys.prefix != sys.base_prefix and (directory / "kubectl").exists():
+        return f"  export PATH={directory}:$PATH   # kubectl and etcdctl\n"
     return "" if shutil.which("kubectl") else "  # kubectl is missing: https://kubernetes.io/docs/tasks/tools/\n"
 
 

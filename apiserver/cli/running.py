@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from kvcluster.cli import running
-from kvcluster.process.private_folder import try_lock
+from kvcluster.process.private_dir import try_lock
 from kvcluster.terminal import log_to_terminal
 
 LEVELS = ("debug", "info", "warning", "error")
@@ -44,14 +44,14 @@ def fail(text: str, code: int) -> int:
     return running.fail(text, code, "apiserver")
 
 
-async def take_turn(folder: str | Path, turn: ExitStack) -> None:
-    """Waits until no other command with this folder is choosing free names, for its files or nodes. Others wait until `turn` is
+async def take_turn(directory: str | Path, turn: ExitStack) -> None:
+    """Waits until no other command with this directory is choosing free names, for its files or nodes. Others wait until `turn` is
     closed.
 
     Goes on after TURN_S: some file systems have no locks.
     """
     for _ in range(int(TURN_S / TURN_POLL_S)):
-        if (lock := try_lock(folder)) is not None:
+        if (lock := try_lock(directory)) is not None:
             turn.callback(os.close, lock)
             return
         await asyncio.sleep(TURN_POLL_S)

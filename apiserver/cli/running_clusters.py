@@ -7,11 +7,11 @@ from pathlib import Path
 
 from apiserver.cli.clusters import run_on_cluster
 from apiserver.client import Client
-from apiserver.cluster import ObjectCommands, PageServer
+from apiserver.cluster import DashboardServer, ObjectCommands
 from apiserver.diagnosis.history import ask_history
 from apiserver.errors import StatusError
 from kvcluster.cluster import ClusterError
-from kvcluster.process.collector import Collector
+from kvcluster.process.gc_tuning import Collector
 from kvcluster.terminal import say
 
 DONE = {"kill": "killed", "pause": "paused", "start": "started"}
@@ -23,7 +23,7 @@ def run_page(kubeconfig: Path | None, namespace: str | None) -> int:
     async def command(client: Client) -> int:
         await client.raw("/version")  # an error is better than a page that shows one
         Collector().start()  # it reads whole clusters
-        async with PageServer(client, namespace) as page:
+        async with DashboardServer(client, namespace) as page:
             say(page.url, flush=True)
             await asyncio.Event().wait()
         return 0

@@ -17,7 +17,7 @@ from rich.text import Text
 from apiserver.cli.clusters import run_on_cluster
 from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
-from apiserver.diagnosis.changes import ask_server, find_refused
+from apiserver.diagnosis.changes import ask_server, find_rejected
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.progress import Progress
 from apiserver.diagnosis.readiness import find_state, rate_pod
@@ -140,14 +140,14 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
     """Refreshes the tables until Ctrl-C; prints them once, with all rows, if the output is no terminal. Returns the exit code."""
 
     async def command(client: Client) -> int:
-        refused = await find_refused(client, RESOURCES, namespace)
-        if "Pod" in refused:
-            raise refused["Pod"]
+        rejected = await find_rejected(client, RESOURCES, namespace)
+        if "Pod" in rejected:
+            raise rejected["Pod"]
         async with InformerFactory(client) as informers:
             found = {
                 kind: informers.informer(resource, namespace="" if kind == "Node" else namespace or "")
                 for kind, resource in RESOURCES.items()
-                if kind not in refused
+                if kind not in rejected
             }
             await informers.synced()
 

@@ -25,9 +25,9 @@ from apiserver.client import STDIN
 from apiserver.cluster import (
     STILL_S,
     AsyncLocalCluster,
+    DashboardServer,
     ManifestError,
     ObjectCommands,
-    PageServer,
     ProcessFailed,
     SupervisedCluster,
     free_kubeconfig,
@@ -50,10 +50,10 @@ from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.configuration.settings import arguments_of
 from kvcluster.process.child import end_with_stdin
-from kvcluster.process.private_folder import PrivateFolder, is_locked, keep_private, try_lock, write_private_file
+from kvcluster.process.private_dir import PrivateDir, is_locked, keep_private, try_lock, write_private_file
 from kvcluster.process.user_files import read_text_file
 from kvcluster.terminal import say
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.virtual_clock import VirtualClock
 
 API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"
@@ -82,9 +82,9 @@ def _choose_port(options: UpOptions) -> int:
 
 
 def _build(
-    options: UpOptions, runtime: str, folder: Path, clock: SteerableClock | None
+    options: UpOptions, runtime: str, directory: Path, clock: VirtualClock | None
 ) -> AsyncLocalCluster | SupervisedCluster:
-    """Creates the cluster, in this process or as several processes. folder: for the store's unix sockets."""
+    """Creates the cluster, in this process or as several processes. directory: for the store's unix sockets."""
     if options.members not in (1, 3):
         raise UsageError(f"--members {options.members}: the store has 1 member or 3")
     server = with_tls(options.server)
@@ -99,7 +99,7 @@ def _build(
         return AsyncLocalCluster(
             nodes=options.node_count, devices=options.devices, members=options.members,
             runtime=options.runtime.kind, runtime_socket=options.runtime.socket, host=server.host, port=port,
-            store_port=options.store_port, socket_dir=folder, scheduler=None if options.is_idle else config,
+            store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_idle else config,
             access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
             seed=options.seed, server=server,
             snapshot=options.from_snapshot, tune_gc=True,
@@ -111,7 +111,7 @@ def _build(
         members=options.members,
         port=port,
         store_port=options.store_port,
-        socket_dir=folder,
+        socket_dir=directory,
         scheduler_args=None if options.is_idle else arguments_of(options.scheduler),
         server=server._replace(access=access),
         controllers=options.controllers,
@@ -162,7 +162,7 @@ def _serve_test_api(
     """Serves the methods of a test cluster, and gives their URL; without --test-api, an empty one."""
     if not options.test_api or not isinstance(cluster, AsyncLocalCluster):
         return nullcontext("")
-    from apiserver.cli.method_server import serve_methods  # here, because loading aiohttp takes a third of the start
+    from apiserver.cli.test_api import serve_methods  # here, because loading aiohttp takes a third of the start
 
     return serve_methods(cluster)
 
@@ -192,7 +192,7 @@ async def _bring_up(
                 unready = await wait_workloads(client, applied)
                 for each in unready:
                     say(f"{name_of(each.object, each.kind)} is not ready: {each.obstacle}", file=sys.stderr)
-            page = await parts.enter_async_context(PageServer(client))
+            page = await parts.enter_async_context(DashboardServer(client))
             async with _serve_test_api(cluster, options) as test_url:
                 addresses = Addresses(
                     cluster.url, cluster.store_urls, cluster.store_tls, str(kubeconfig), os.getpid(), page.url, test_url
@@ -242,7 +242,7 @@ def run_up(options: UpOptions, log_level: str) -> int:
             return fail("--controllers: with --from-snapshot, controllers run only if there are --nodes", 2)
         options = options._replace(controllers=())
     try:
-        clock = None if options.time == "real" and not options.test_api else SteerableClock(options.time)  # type: ignore[arg-type]
+        clock = None if options.time == "real" and not options.test_api else VirtualClock(options.time)  # type: ignore[arg-type]
     except ValueError as error:
         return fail(f"--time: {error}", 2)
 
@@ -257,7 +257,7 @@ def run_up(options: UpOptions, log_level: str) -> int:
     async def command() -> None:
         if options.ready_file is not None:
             _remove_stale_ready_file(options.ready_file)
-        with PrivateFolder() as private, ExitStack() as turn:
+        with PrivateDir() as private, ExitStack() as turn:
             wanted = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
             kubeconfig = wanted.absolute()
             if wanted == KUBECONFIG:

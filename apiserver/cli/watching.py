@@ -124,8 +124,8 @@ async def _follow(client: Client, chosen: Filter) -> AsyncIterator[Text]:
     resources, namespace, wanted = await _choose(client, chosen)
     lines = _Lines(wanted, chosen.actor)
     async with Changes(client, resources, namespace) as changes:
-        if changes.refused:
-            say(f"not shown, because you may not read them: {', '.join(changes.refused)}", file=sys.stderr)
+        if changes.rejected:
+            say(f"not shown, because you may not read them: {', '.join(changes.rejected)}", file=sys.stderr)
         for kind, objects in changes.present.items():
             for obj in objects:
                 wanted.has(ObjectChange(kind, None, obj, 0))

@@ -3,7 +3,7 @@
 The client works with any Kubernetes API server, over any `Transport`. Objects are plain dicts, as decoded from JSON. Methods
 that write also accept the models of other clients (see `models`). Every method raises
 
-    StatusError             the server refused the request, or a watch sent an ERROR event; `reason` says why
+    StatusError             the server rejected the request, or a watch sent an ERROR event; `reason` says why
     ServerUnreachableError  there was no response
     ValueError              an argument is not valid
 
@@ -101,7 +101,7 @@ class WatchStream:
 class Client:
     """A client of one server. `async with` closes its transport at the end.
 
-    Every method raises StatusError if the server refuses the request, ServerUnreachableError if it does not respond, and
+    Every method raises StatusError if the server rejects the request, ServerUnreachableError if it does not respond, and
     ValueError for an argument that is not valid.
 
     clock       measures the waits that the server asks for (Retry-After)
@@ -244,9 +244,9 @@ class Client:
         resource_version: "": first the existing objects as ADDED; "N": changes after N. bookmarks: the server sends its newest
         version from time to time. timeout_s: the server ends the watch after this time; 0: after a time of its choice.
         initial_events: first the existing objects (not older than resource_version) as ADDED, then a BOOKMARK with the annotation
-        INITIAL_EVENTS_END, then changes. A server without this feature refuses it as Invalid.
+        INITIAL_EVENTS_END, then changes. A server without this feature rejects it as Invalid.
 
-        Raises StatusError if the server refuses the watch (410 Expired for a resourceVersion that is no longer kept).
+        Raises StatusError if the server rejects the watch (410 Expired for a resourceVersion that is no longer kept).
         """
         query = _pairs(
             watch="true",

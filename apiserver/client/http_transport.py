@@ -130,7 +130,7 @@ class HttpTransport:
 class _HttpStream:
     """A response that is read line by line.
 
-    aiohttp's own readline refuses lines over 128 KiB, and an object may have 1.5 MiB.
+    aiohttp's own readline rejects lines over 128 KiB, and an object may have 1.5 MiB.
     """
 
     def __init__(self, response: aiohttp.ClientResponse) -> None:

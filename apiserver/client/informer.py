@@ -129,7 +129,7 @@ class Informer:
         self._on_update: Handlers = []
         self._on_delete: Handlers = []
         self._synced = asyncio.Event()
-        receiver = weakref.proxy(self)  # so that there is no reference cycle (see kvcluster/process/collector.py)
+        receiver = weakref.proxy(self)  # so that there is no reference cycle (see kvcluster/process/gc_tuning.py)
         self._reflector = Reflector(client, resource, receiver, clock or LoopClock(), random, **selection)
 
     # ------------------------------------------------------------------------------------------------ reading

@@ -21,18 +21,18 @@ class KustomizeError(Exception):
     """A kustomization cannot be built."""
 
 
-def is_kustomization(folder: Path) -> bool:
-    return any((folder / name).is_file() for name in NAMES)
+def is_kustomization(directory: Path) -> bool:
+    return any((directory / name).is_file() for name in NAMES)
 
 
-def build_kustomization(folder: Path) -> bytes:
+def build_kustomization(directory: Path) -> bytes:
     """The manifests, as `kubectl kustomize` prints them. Raises KustomizeError."""
     kubectl = shutil.which("kubectl") or shutil.which("kubectl", path=str(Path(sys.executable).parent))
     if kubectl is None:
         raise KustomizeError(
-            "the folder has a kustomization, and needs kubectl: https://kubernetes.io/docs/tasks/tools/"
+            "the directory has a kustomization, and needs kubectl: https://kubernetes.io/docs/tasks/tools/"
         )
-    done = subprocess.run([kubectl, "kustomize", str(folder)], capture_output=True, stdin=subprocess.DEVNULL)
+    done = subprocess.run([kubectl, "kustomize", str(directory)], capture_output=True, stdin=subprocess.DEVNULL)
     if done.returncode:
         text = done.stderr.decode("utf-8", "replace").strip()
         logged = _LOGGED.search(text)
@@ -40,13 +40,13 @@ def build_kustomization(folder: Path) -> bytes:
     return done.stdout
 
 
-def find_parts(folder: Path) -> Iterator[Path]:
-    """The folders that a kustomization includes, such as the base of an overlay."""
+def find_parts(directory: Path) -> Iterator[Path]:
+    """The directories that a kustomization includes, such as the base of an overlay."""
     for name in NAMES:
         try:
-            documents = load_documents(read_file(folder / name))
+            documents = load_documents(read_file(directory / name))
         except (OSError, ValueError):  # the build says what is wrong
             continue
         for document in documents:
             for field in ("resources", "bases", "components") if isinstance(document, dict) else ():
-                yield from ((folder / str(each)).resolve() for each in document.get(field) or ())
+                yield from ((directory / str(each)).resolve() for each in document.get(field) or ())

@@ -1,4 +1,4 @@
-"""Reads manifests as `kubectl apply` does: YAML or JSON, as files, folders, standard input, text or Python objects."""
+"""Reads manifests as `kubectl apply` does: YAML or JSON, as files, directories, standard input, text or Python objects."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvcluster.process.user_files import read_file
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
 STDIN = Path("-")
 Manifests = str | Path | Mapping[str, Any] | Model | Iterable[str | Path | Mapping[str, Any] | Model]
-"""A file, a folder, "-" for standard input, YAML or JSON text (recognized by a line break or "{"), an object, or several.
+"""A file, a directory, "-" for standard input, YAML or JSON text (recognized by a line break or "{"), an object, or several.
 
 An object is a dict, or a model of the client kubernetes, kubernetes_asyncio, lightkube, kr8s or pykube.
 """
@@ -55,11 +55,11 @@ def _convert(value: Any) -> Any:
     return as_object(value) if is_model(value) else to_plain(value)
 
 
-def _files(folder: Path) -> list[Path]:
-    """In the order of their names, as `kubectl apply -f FOLDER` does."""
-    files = sorted(file for file in folder.iterdir() if file.suffix in MANIFEST_SUFFIXES and file.is_file())
+def _files(directory: Path) -> list[Path]:
+    """In the order of their names, as `kubectl apply -f DIR` does."""
+    files = sorted(file for file in directory.iterdir() if file.suffix in MANIFEST_SUFFIXES and file.is_file())
     if not files:
-        raise ManifestError(f"{folder}: the folder has no {', '.join(MANIFEST_SUFFIXES)} files")
+        raise ManifestError(f"{directory}: the directory has no {', '.join(MANIFEST_SUFFIXES)} files")
     return files
 
 

@@ -4,7 +4,7 @@
        ▼                                                                                        │
     LISTING ──ok──► receiver.replace ──► WATCHING(from RV) ──event──► receiver.apply, RV := event's
       │ ▲                                  │ ▲
-     error                             end, break; with BACKOFF only if the watch was refused, or short and without an event
+     error                             end, break; with BACKOFF only if the watch was rejected, or short and without an event
       ▼ │                                  ▼ │
      BACKOFF                              WATCHING
 
@@ -185,17 +185,17 @@ class Reflector:
                 if stream is None:
                     stream = await self._open(self.resource_version)
                 events = await self._consume(stream)
-                is_refused = events == 0 and self._clock.monotonic_s() - opened_s < SHORT_WATCH_S
+                is_rejected = events == 0 and self._clock.monotonic_s() - opened_s < SHORT_WATCH_S
             except StatusError as error:
                 if error.code != TOO_MANY_REQUESTS:
                     raise
                 log.warning("%s: watch: %s", self._resource, error.message)
-                is_refused = True
+                is_rejected = True
             except ServerUnreachableError as error:
                 log.info("%s: watch: %s", self._resource, error)
-                is_refused = True
+                is_rejected = True
             stream = None
-            if is_refused:
+            if is_rejected:
                 await self._backoff.wait()
 
     async def _consume(self, stream: WatchStream) -> int:

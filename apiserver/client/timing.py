@@ -20,7 +20,7 @@ class TimerHandle(Protocol):
 
 
 class TimerClock(Clock, Protocol):
-    """A `kvcluster.timing.clock.Clock` with timers. kvcluster.timing.steerable_clock has one whose time a test moves."""
+    """A `kvcluster.timing.clock.Clock` with timers. kvcluster.timing.virtual_clock has one whose time a test moves."""
 
     @property
     def routine(self) -> TimerClock:

@@ -34,14 +34,14 @@ from apiserver.server.upstreams import Upstream, open_session
 from kvcluster.client import Client, TlsConfig
 from kvcluster.cluster import MemberStatus, client_status, describe_alarms, describe_disks
 from kvcluster.errors import KvClusterError
-from kvcluster.process.listening import BACKLOG, RefusingPods
+from kvcluster.process.listening import BACKLOG, PeerCredFilter
 
 if TYPE_CHECKING:
     from apiserver.cluster.components import Components
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.nodes.simulated import Fleet
     from kvcluster import AsyncCluster
-    from kvcluster.timing.steerable_clock import SteerableClock
+    from kvcluster.timing.virtual_clock import VirtualClock
 
 COMPONENTS = ("scheduler", "controllers")
 VERBS = ("kill", "pause", "start")
@@ -137,7 +137,7 @@ class LocalControl(Control):
         self,
         members: Callable[[], Awaitable[Sequence[MemberStatus]]],
         store: AsyncCluster | None,
-        clock: SteerableClock | None,
+        clock: VirtualClock | None,
         components: Components,
         find_nodes: Callable[[], Fleet | RealNodes | None],
     ) -> None:
@@ -234,7 +234,7 @@ async def pass_on(socket: Path, request: Request, _: Serve | None = None) -> Res
 
 @asynccontextmanager
 async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
-    """Answers the requests at a unix socket inside the block. Its folder must be private: whoever opens it is obeyed."""
+    """Answers the requests at a unix socket inside the block. Its directory must be private: whoever opens it is obeyed."""
     from aiohttp import web
 
     async def handle(received: web.BaseRequest) -> web.Response:
@@ -247,7 +247,7 @@ async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
 
     server = web.Server(handle, access_log=None)
     listener = await asyncio.get_running_loop().create_unix_server(
-        partial(RefusingPods, server), socket, backlog=BACKLOG
+        partial(PeerCredFilter, server), socket, backlog=BACKLOG
     )
     try:
         yield

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
-from apiserver.server.traffic import FaultRule, Journal, LoggedRequest
+from apiserver.server.fault_injection import FaultRule, Journal, LoggedRequest
 from kvcluster.process.loop_thread import Handle, blocking
 
 

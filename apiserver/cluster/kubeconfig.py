@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.server import Credentials
-from kvcluster.process.private_folder import is_locked, try_lock, write_private_file
+from kvcluster.process.private_dir import is_locked, try_lock, write_private_file
 from kvcluster.process.user_files import read_file
 
 NAME = "kvcluster"
@@ -18,7 +18,7 @@ def build_kubeconfig(url: str, credentials: Credentials = Credentials()) -> dict
     """A kubeconfig with one cluster, one user and one context, all of the same name."""
     cluster: dict[str, Any] = {"server": url}
     if url.startswith("http://"):
-        cluster["insecure-skip-tls-verify"] = True  # @kubernetes/client-node refuses http:// without it
+        cluster["insecure-skip-tls-verify"] = True  # @kubernetes/client-node rejects http:// without it
     if credentials.ca:
         cluster["certificate-authority-data"] = _encode(credentials.ca)
     user = {}

@@ -16,10 +16,10 @@ from apiserver.client import LoopClock
 from apiserver.nodes.kubelet import read_log
 from apiserver.nodes.reports import LogQuery
 from apiserver.nodes.runtimes import ContainerConfig, PortMapping, Runtime, RuntimeFailure, SandboxConfig
-from apiserver.nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives, lock_folder
+from apiserver.nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives, lock_dir
 from apiserver.nodes.runtimes.node_network import BareNode, NodeNamespace, open_namespace, open_node
 from apiserver.nodes.runtimes.process import ProcessRuntime
-from kvcluster.process.private_folder import PrivateFolder
+from kvcluster.process.private_dir import PrivateDir
 from kvcluster.timing.clock import Clock, SystemClock
 
 log = logging.getLogger(__name__)
@@ -42,7 +42,7 @@ class Machine(NamedTuple):
 async def open_machine(runtime: str, clock: Clock = SystemClock()) -> AsyncIterator[Machine]:
     """Starts the network and the runtimes. runtime: see `RUNTIMES`. clock: the kubelets'.
 
-    Raises NamespacesRefusedError and RuntimeFailure.
+    Raises NamespacesRejectedError and RuntimeFailure.
     """
     kind, _, socket = runtime.partition(":")
     if kind == "process":
@@ -62,10 +62,10 @@ async def open_machine(runtime: str, clock: Clock = SystemClock()) -> AsyncItera
         finally:
             await outside.close()
     else:
-        with lock_folder() as folder, PrivateFolder() as sockets:
+        with lock_dir() as directory, PrivateDir() as sockets:
             node = await open_namespace(runs_images=True)
             try:
-                containerd = Containerd(node, folder, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
+                containerd = Containerd(node, directory, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
                 await containerd.start()
                 yield Machine(node, lambda name, address: opened(containerd.runtime(name, address)))
             finally:
@@ -106,9 +106,9 @@ async def run_container(
     """Runs one container without a cluster, and returns its exit code. If this is cancelled, the container is killed.
 
     write: gets the output. command: replaces that of the image. ports: of this machine, at 127.0.0.1, and the ports of the
-    container that they lead to. Raises RuntimeFailure, and NamespacesRefusedError if this machine refuses namespaces.
+    container that they lead to. Raises RuntimeFailure, and NamespacesRejectedError if this machine rejects namespaces.
     """
-    with PrivateFolder() as logs:
+    with PrivateDir() as logs:
         async with (
             open_machine("cri") as machine,
             machine.network.node_address() as address,

@@ -90,8 +90,8 @@ class ObjectCommands:
 
         After a custom resource definition, waits until its resources are served.
 
-        manifests: a file, a folder, YAML text, an object or several. namespace: for objects that name none. Raises ManifestError,
-        and StatusError if the server refuses an object; the objects before it stay applied.
+        manifests: a file, a directory, YAML text, an object or several. namespace: for objects that name none. Raises ManifestError,
+        and StatusError if the server rejects an object; the objects before it stay applied.
         """
         applied = []
         for obj in load_manifests(manifests):

@@ -38,7 +38,7 @@ from kvcluster.client import TlsConfig
 from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster, describe_alarms, describe_disks
 from kvcluster.configuration.settings import arguments_of
 from kvcluster.process.child import child_command
-from kvcluster.process.private_folder import PrivateFolder
+from kvcluster.process.private_dir import PrivateDir
 from kvcluster.process.tasks import end_tasks
 
 GRACE_S = 1.5
@@ -144,13 +144,13 @@ class SupervisedCluster:
         self._scheduler_args = scheduler_args
         self._controllers = ",".join(map(str, choose_parts(controllers, nodes, runtime, server.access)))
         self._cloud = "simulated" if check_cloud(cloud, nodes, runtime) else "none"
-        self._folder = PrivateFolder()
+        self._directory = PrivateDir()
         self._data_dir = data_dir
         self._snapshot = snapshot
         access = server.access
         if (data_dir or access.tls) and not access.cert_dir:
             # The controllers need the files, to sign with the same CA.
-            access = access._replace(cert_dir=str((data_dir or Path(self._folder.name)) / "pki"))
+            access = access._replace(cert_dir=str((data_dir or Path(self._directory.name)) / "pki"))
         self._server = server._replace(access=access)
         self._member_count = members
         self._open_store_access = partial(StoreAccess, members, socket_dir, store_port, is_secured=not access.is_open)
@@ -233,7 +233,7 @@ class SupervisedCluster:
         self._store = ProcessCluster(
             members=self._member_count,
             base_port=0,
-            state_dir=Path(self._folder.name) / "store",
+            state_dir=Path(self._directory.name) / "store",
             data_dir=self._data_dir,
             snapshot=self._snapshot,
             client_urls=list(zip(sockets, ports, strict=True)) if ports else [[url] for url in sockets],
@@ -287,7 +287,7 @@ class SupervisedCluster:
         raise ProcessFailed(f"{child.name} ended with exit code {code}:\n{child.tail()}")
 
     async def _spawn(self, name: str, *arguments: str) -> Child:
-        log = Path(self._folder.name) / f"{name}.log"
+        log = Path(self._directory.name) / f"{name}.log"
         with log.open("wb") as out:
             process = await asyncio.create_subprocess_exec(
                 *child_command("apiserver", *arguments),
@@ -314,19 +314,19 @@ class SupervisedCluster:
             return []
         from apiserver.server.assembly import CertDir  # loads cryptography
 
-        folder = Path(self._server.access.cert_dir)
-        certificate, key = CertDir(folder).ca_files()
+        directory = Path(self._server.access.cert_dir)
+        certificate, key = CertDir(directory).ca_files()
         files = {
             "--cluster-signing-cert-file": certificate,
             "--cluster-signing-key-file": key,
-            "--service-account-private-key-file": folder / "sa.key",
+            "--service-account-private-key-file": directory / "sa.key",
         }
         return [part for flag, file in files.items() if file.exists() for part in (flag, str(file))]
 
     @property
     def kubeconfig_path(self) -> Path:
         """An administrator's kubeconfig, written by the API server; removed by `stop`."""
-        return Path(self._folder.name) / "kubeconfig"
+        return Path(self._directory.name) / "kubeconfig"
 
     async def _answers(self) -> bool:
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
@@ -348,7 +348,7 @@ class SupervisedCluster:
 
     def _socket(self, name: str) -> Path:
         """Where a process answers the requests of control.py."""
-        return Path(self._folder.name) / f"{name}.sock"
+        return Path(self._directory.name) / f"{name}.sock"
 
     def _child(self, name: str) -> Child:
         """Raises LookupError if it is not running."""
@@ -367,7 +367,7 @@ class SupervisedCluster:
     async def kill(self, name: str) -> None:
         """Ends a process with SIGKILL until `start_again`. Raises LookupError if it is not running.
 
-        Raises ValueError if the store would lose its data: members in memory need a majority, also to start again.
+        Raises ValueError if the store would lose its data: members in memory need a quorum, also to start again.
         """
         if name in self._wanted:
             child = self._child(name)
@@ -430,7 +430,7 @@ class SupervisedCluster:
             await self._store.stop()
         if self._store_access is not None:
             self._store_access.close()
-        self._folder.cleanup()
+        self._directory.cleanup()
 
 
 class ProcessControl(Control):

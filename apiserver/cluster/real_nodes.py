@@ -23,7 +23,7 @@ from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanc
 from apiserver.nodes.kubelet import ClusterDns, Kubelet, NodeIdentity
 from apiserver.nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.nodes.runtimes.node_network import NodeNamespace
-from kvcluster.process.private_folder import PrivateFolder
+from kvcluster.process.private_dir import PrivateDir
 
 log = logging.getLogger(__name__)
 
@@ -73,27 +73,27 @@ class RealNodes:
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until cancelled."""
-        with PrivateFolder() as private:
+        with PrivateDir() as private:
             async with self._open_machine(self._runtime, self._clock) as machine:
                 if machine.network.limits:
                     log.warning("%s", machine.network.limits)
                 try:
                     await self._run(machine, Path(private))
                 finally:
-                    await machine.network.remove_folder(private)
+                    await machine.network.remove_dir(private)
 
-    async def _run(self, machine: Machine, folder: Path) -> None:
+    async def _run(self, machine: Machine, directory: Path) -> None:
         network = machine.network
 
         def start(name: str) -> None:
-            self._tasks[name] = group.create_task(self._run_node(name, machine, folder / name))
+            self._tasks[name] = group.create_task(self._run_node(name, machine, directory / name))
 
         self._start = start
         datagrams = network.connect_datagrams if isinstance(network, NodeNamespace) else None
         cloud = LocalCloud(self._lost, network.connect, datagrams)
         others = cloud_controllers(cloud) | {
             "local-volume-controller": partial(
-                LocalVolumeController, folder=folder / "volumes", remove_folder=network.remove_folder
+                LocalVolumeController, directory=directory / "volumes", remove_dir=network.remove_dir
             ),
             "local-instance-controller": partial(
                 LocalInstanceController, instances=self._tasks, start=start, end=self._remove
@@ -115,7 +115,7 @@ class RealNodes:
         finally:
             cloud.close()
 
-    async def _run_node(self, name: str, machine: Machine, folder: Path) -> None:
+    async def _run_node(self, name: str, machine: Machine, directory: Path) -> None:
         """Runs a node until cancelled. If its kubelet fails, the pods continue to run, and a new kubelet finds them."""
         taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
         has_services = isinstance(machine.network, NodeNamespace)
@@ -125,7 +125,9 @@ class RealNodes:
         async with machine.network.node_address() as address, machine.open_runtime(name, address) as runtime:
             identity = NodeIdentity(name, address, self._host, taints=(taint,))
             while True:
-                self.kubelets[name] = kubelet = Kubelet(self._client, runtime, identity, folder, self._clock, dns=dns)
+                self.kubelets[name] = kubelet = Kubelet(
+                    self._client, runtime, identity, directory, self._clock, dns=dns
+                )
                 self._kubelet_tasks[name] = running = asyncio.create_task(kubelet.run())
                 try:
                     await running

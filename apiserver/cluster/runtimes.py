@@ -32,7 +32,7 @@ def check_runtime(name: str) -> str:
         raise ValueError(f"no container runtime listens at {socket}: there is no such socket")
     if name == "process" and not can_protect_files():
         raise ValueError(
-            "with the runtime process, pods could change your files on this machine: it refuses namespaces, and has no Landlock, "
+            "with the runtime process, pods could change your files on this machine: it rejects namespaces, and has no Landlock, "
             "which Linux 6.2 and newer have"
         )
     if name == "cri" and (missing := missing_packages("cri")):

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from kvcluster.client import TlsConfig
 from kvcluster.configuration.config import TlsFiles
-from kvcluster.process.private_folder import PrivateFolder
+from kvcluster.process.private_dir import PrivateDir
 
 MEMBER_PORTS = (0, 20_000, 30_000)
 """Added to the first member's port: 2379, 22379, 32379, as in etcd's Procfile."""
@@ -36,7 +36,7 @@ class StoreAccess:
     def __init__(self, members: int, socket_dir: Path | None, port: int | None, *, is_secured: bool) -> None:
         self._member_count = members
         self._port = port
-        self._private: PrivateFolder | None = None
+        self._private: PrivateDir | None = None
         self.sockets = [] if socket_dir is None else self._choose_sockets(socket_dir.absolute())
         self.server_tls, self.client_tls = TlsFiles(), TlsConfig()
         if port is not None and is_secured:
@@ -49,33 +49,33 @@ class StoreAccess:
             return ()
         return [self._port + offset if self._port else 0 for offset in MEMBER_PORTS[: self._member_count]]
 
-    def _choose_sockets(self, folder: Path) -> list[Path]:
-        """Paths store.sock, store-2.sock, … in `folder`; in a temporary folder if a path is too long or in use by another
+    def _choose_sockets(self, directory: Path) -> list[Path]:
+        """Paths store.sock, store-2.sock, … in `directory`; in a temporary directory if a path is too long or in use by another
         cluster.
         """
         names = ["store.sock", *(f"store-{number}.sock" for number in range(2, self._member_count + 1))]
-        paths = [folder / name for name in names]
+        paths = [directory / name for name in names]
         if any(len(str(path).encode()) > MAX_SOCKET_PATH_BYTES or _is_served(path) for path in paths):
-            return [self._private_folder() / name for name in names]
-        folder.mkdir(parents=True, exist_ok=True)
+            return [self._private_dir() / name for name in names]
+        directory.mkdir(parents=True, exist_ok=True)
         return paths
 
-    def _private_folder(self) -> Path:
-        """A temporary folder that only this user can open; `close` removes it."""
+    def _private_dir(self) -> Path:
+        """A temporary directory that only this user can open; `close` removes it."""
         if self._private is None:
-            self._private = PrivateFolder()
+            self._private = PrivateDir()
         return Path(self._private.name)
 
     def _make_certificates(self) -> None:
         from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair  # loads cryptography
 
-        folder = self._private_folder()
+        directory = self._private_dir()
         authority = make_authority("etcd-ca")
-        (folder / "ca.crt").write_bytes(authority.certificate)  # the key is not kept: nothing more will be signed
-        write_pair(folder, "server", issue_serving(authority, [HOST, "localhost"]))
-        write_pair(folder, "client", issue_client(authority, "root"))
+        (directory / "ca.crt").write_bytes(authority.certificate)  # the key is not kept: nothing more will be signed
+        write_pair(directory, "server", issue_serving(authority, [HOST, "localhost"]))
+        write_pair(directory, "client", issue_client(authority, "root"))
         files = {
-            name: str(folder / name) for name in ("ca.crt", "server.crt", "server.key", "client.crt", "client.key")
+            name: str(directory / name) for name in ("ca.crt", "server.crt", "server.key", "client.crt", "client.key")
         }
         self.server_tls = TlsFiles(files["server.crt"], files["server.key"], files["ca.crt"], client_cert_auth=True)
         self.client_tls = TlsConfig(files["ca.crt"], files["client.crt"], files["client.key"])

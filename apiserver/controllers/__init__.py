@@ -30,7 +30,7 @@ ephemeral_volumes         claims of the ephemeral volumes of pods
 resource_claims           claims for devices: from templates, and freed when pods end
 local_volumes             provisions volumes on this machine; not a part of kube-controller-manager
 bootstrap_tokens          for machines that join with `kubeadm join`
-node_networks             networks for the pods of real machines
+node_ipam                 networks for the pods of real machines
 attachments               attaches CSI volumes to them
 certificates              approves, signs and deletes certificate signing requests
 cluster_role_aggregation  ClusterRoles that combine the rules of others

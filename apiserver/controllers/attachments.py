@@ -92,7 +92,7 @@ class AttachmentController(ObjectController):
                 if (attached[node].get("status") or {}).get("attached") and not is_deleting(attached[node]):
                     await self._report(node, source, pods, key)
             elif is_exclusive and attached:
-                self._refuse(key, pods, [pod for other in attached for pod in users.get(other, ())])
+                self._reject(key, pods, [pod for other in attached for pod in users.get(other, ())])
             else:
                 await self._attach(node, source, key)
                 attached[node] = {}
@@ -147,7 +147,7 @@ class AttachmentController(ObjectController):
             await self._client.patch_status(NODES, name, {**patch, "status": {"volumesAttached": wanted}})
         return True
 
-    def _refuse(self, volume: str, pods: Objects, others: Objects) -> None:
+    def _reject(self, volume: str, pods: Objects, others: Objects) -> None:
         why = "Volume is already exclusively attached to one node and can't be attached to another"
         if others:
             why = f"Volume is already used by pod(s) {', '.join(each['metadata']['name'] for each in others)}"

@@ -83,8 +83,8 @@ class CertificateApprover(_RequestController):
         user = {"user": spec.get("username", ""), "uid": spec.get("uid", ""), "groups": spec.get("groups") or [],
                 "extra": spec.get("extra") or {}}  # fmt: skip
         review = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "metadata": {}}
-        answer = await self._client.create(REVIEWS, {**review, "spec": {**user, "resourceAttributes": attributes}})
-        return bool(answer["status"].get("allowed"))
+        response = await self._client.create(REVIEWS, {**review, "spec": {**user, "resourceAttributes": attributes}})
+        return bool(response["status"].get("allowed"))
 
 
 class CertificateSigner(_RequestController):

@@ -1,10 +1,10 @@
-"""Provisions persistent volumes: folders on this machine for its nodes; for simulated nodes only the PersistentVolume objects.
+"""Provisions persistent volumes: directories on this machine for its nodes; for simulated nodes only the PersistentVolume objects.
 
-    claim ──► the binder asks PROVISIONER for a volume ──► folder and PersistentVolume, which the binder binds
+    claim ──► the binder asks PROVISIONER for a volume ──► directory and PersistentVolume, which the binder binds
     claim requests more ──► the volume grows
-    claim deleted ──► volume Released ──► reclaim policy Delete: the folder is removed; Retain: it stays
+    claim deleted ──► volume Released ──► reclaim policy Delete: the directory is removed; Retain: it stays
 
-These nodes run on this machine, so that a volume can be mounted on any of them. A machine that has joined gets a folder of its
+These nodes run on this machine, so that a volume can be mounted on any of them. A machine that has joined gets a directory of its
 own, which stays there when the volume is deleted. The requested size is not enforced. The controller
 also creates the default StorageClass. Like the provisioners of other clusters, it is not part of kube-controller-manager.
 """
@@ -22,10 +22,10 @@ from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
 from apiserver.objects.meta import parse_quantity
 from apiserver.objects.placement import SELECTED_NODE, is_kept_for, is_machine
-from kvcluster.process.private_folder import remove_folder
+from kvcluster.process.private_dir import remove_dir
 
 CLASS_NAME = "standard"
-PROVISIONER = "nodes.kvcluster/local-folder"
+PROVISIONER = "nodes.kvcluster/local-directory"
 RETRY_S = 15.0
 _CLASS_KEY = ""
 _NOWHERE = Path("/simulated")
@@ -33,15 +33,15 @@ _ON_MACHINES = Path("/var/lib/kvcluster/volumes")
 HOSTNAME = "kubernetes.io/hostname"
 
 
-async def _remove_folder(path: str) -> None:
-    await asyncio.to_thread(remove_folder, path)
+async def _remove_dir(path: str) -> None:
+    await asyncio.to_thread(remove_dir, path)
 
 
 class LocalVolumeController(Controller):
     """Keys are PersistentVolumeClaims (NAMESPACE/NAME) and PersistentVolumes (NAME).
 
-    folder: contains the folders of the volumes; None: the nodes are simulated, and no folders are created.
-    remove_folder: removes one of them with all that pods have written to it.
+    directory: contains the directories of the volumes; None: the nodes are simulated, and no directories are created.
+    remove_dir: removes one of them with all that pods have written to it.
     """
 
     workers = 4
@@ -49,11 +49,11 @@ class LocalVolumeController(Controller):
     def __init__(
         self,
         context: Context,
-        folder: Path | None = None,
-        remove_folder: Callable[[str], Awaitable[object]] = _remove_folder,
+        directory: Path | None = None,
+        remove_dir: Callable[[str], Awaitable[object]] = _remove_dir,
     ) -> None:
         super().__init__(context)
-        self._folder, self._remove_folder = folder, remove_folder
+        self._directory, self._remove_dir = directory, remove_dir
         self._recorder = context.recorder(PROVISIONER)
         self._classes = context.informers.informer(CLASSES)
         self._claims = context.informers.informer(CLAIMS)
@@ -97,13 +97,13 @@ class LocalVolumeController(Controller):
         storage_class = self._classes.get(claim["spec"]["storageClassName"])
         if storage_class is None or _name_for(claim) in self._volumes.store:
             return
-        volume = _build_volume(claim, storage_class, self._folder or _NOWHERE)
+        volume = _build_volume(claim, storage_class, self._directory or _NOWHERE)
         node = self._nodes.get((claim["metadata"].get("annotations") or {}).get(SELECTED_NODE) or "")
         if node is not None and is_machine(node):
             _place_on(volume, node)
-        elif self._folder is not None:
+        elif self._directory is not None:
             try:
-                _make_folder(volume)
+                _make_dir(volume)
             except OSError as error:
                 text = f'failed to provision volume with StorageClass "{storage_class["metadata"]["name"]}": {error}'
                 self._recorder.event(claim, "Warning", "ProvisioningFailed", text)
@@ -133,9 +133,9 @@ class LocalVolumeController(Controller):
         if volume is None or (volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY) != PROVISIONER:
             return
         if volume["status"].get("phase") == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
-            if self._folder is not None:
+            if self._directory is not None:
                 # Not spec.hostPath: users could write any path there.
-                await self._remove_folder(str(self._folder / name))
+                await self._remove_dir(str(self._directory / name))
             await delete_object(self._client, VOLUMES, volume)
 
 
@@ -143,7 +143,7 @@ def _name_for(claim: Object) -> str:
     return f"pvc-{claim['metadata']['uid']}"
 
 
-def _build_volume(claim: Object, storage_class: Object, folder: Path) -> Object:
+def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Object:
     spec, name = claim["spec"], _name_for(claim)
     reference = {field: claim["metadata"][field] for field in ("namespace", "name", "uid")}
     return {
@@ -152,7 +152,7 @@ def _build_volume(claim: Object, storage_class: Object, folder: Path) -> Object:
             "capacity": {"storage": spec["resources"]["requests"]["storage"]},
             "accessModes": spec["accessModes"],
             "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **reference},
-            "hostPath": {"path": str(folder / name), "type": "Directory"},
+            "hostPath": {"path": str(directory / name), "type": "Directory"},
             "persistentVolumeReclaimPolicy": storage_class["reclaimPolicy"],
             "storageClassName": storage_class["metadata"]["name"],
             "volumeMode": spec.get("volumeMode") or "Filesystem",
@@ -161,7 +161,7 @@ def _build_volume(claim: Object, storage_class: Object, folder: Path) -> Object:
 
 
 def _place_on(volume: Object, node: Object) -> None:
-    """Lets the kubelet of a machine create the folder, which pods of other nodes cannot use."""
+    """Lets the kubelet of a machine create the directory, which pods of other nodes cannot use."""
     name = volume["metadata"]["name"]
     host = (node["metadata"].get("labels") or {}).get(HOSTNAME, node["metadata"]["name"])
     term = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}
@@ -169,8 +169,8 @@ def _place_on(volume: Object, node: Object) -> None:
     volume["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
 
 
-def _make_folder(volume: Object) -> None:
-    """Creates a folder that every user may write to, in a private parent folder."""
+def _make_dir(volume: Object) -> None:
+    """Creates a directory that every user may write to, in a private parent directory."""
     path = Path(volume["spec"]["hostPath"]["path"])
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.mkdir(exist_ok=True)

@@ -45,8 +45,8 @@ from apiserver.controllers.job import JobController
 from apiserver.controllers.local_volumes import LocalVolumeController
 from apiserver.controllers.namespace import NamespaceController
 from apiserver.controllers.namespace_defaults import RootCaController, ServiceAccountController
+from apiserver.controllers.node_ipam import NodeNetworks
 from apiserver.controllers.node_lifecycle import NodeLifecycleController
-from apiserver.controllers.node_networks import NodeNetworks
 from apiserver.controllers.pod_garbage_collector import PodGarbageCollector
 from apiserver.controllers.policy_types import PolicyTypesController
 from apiserver.controllers.replica_set import ReplicaSetController, ReplicationControllerController

@@ -25,10 +25,10 @@ MAX_RETRY_S = 5.0
 
 
 class _Found(NamedTuple):
-    """Why a namespace cannot be removed yet: failed discovery, refused deletions, remaining objects and their finalizers."""
+    """Why a namespace cannot be removed yet: failed discovery, rejected deletions, remaining objects and their finalizers."""
 
     undiscovered: list[str]
-    refused: list[str]
+    rejected: list[str]
     remaining: dict[str, int]
     finalizers: dict[str, int]
 
@@ -57,8 +57,8 @@ class NamespaceController(ObjectController):
                 try:
                     await self._empty(key, resource, found)
                 except StatusError as error:
-                    found.refused.append(error.message)
-            if found.remaining or found.refused:
+                    found.rejected.append(error.message)
+            if found.remaining or found.rejected:
                 break
         if not any(found):
             await self._finalize(key)
@@ -137,11 +137,11 @@ _CONDITIONS = (
 
 def _conditions(found: _Found) -> list[tuple[str, str, str, str]]:
     """(type, status, reason, message), with Kubernetes' texts and in its order."""
-    failed, refused = found.undiscovered, found.refused
+    failed, rejected = found.undiscovered, found.rejected
     wrong = (
         f"{len(failed)} failing: {'; '.join(failed)}" if failed else "",
         "",
-        f"{len(refused)} remaining: {', '.join(refused)}" if refused else "",
+        f"{len(rejected)} remaining: {', '.join(rejected)}" if rejected else "",
         ", ".join(f"{name} has {count} resource instances" for name, count in found.remaining.items()),
         ", ".join(f"{name} in {count} resource instances" for name, count in found.finalizers.items()),
     )

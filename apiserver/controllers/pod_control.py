@@ -1,6 +1,6 @@
 """Creates and deletes the pods of ReplicaSets, DaemonSets and Jobs.
 
-Pods are created in batches of 1, 2, 4, …: if a quota or an admission plugin refuses them, one request fails and not five
+Pods are created in batches of 1, 2, 4, …: if a quota or an admission plugin rejects them, one request fails and not five
 hundred. Each creation and deletion is recorded as an expectation first, which is removed if the request fails.
 Source of the rules: Kubernetes pkg/controller/controller_utils.go (RealPodControl, slowStartBatch, ControllerExpectations).
 """
@@ -176,7 +176,7 @@ class PodControl:
 
 @contextmanager
 def ignoring_termination() -> Iterator[None]:
-    """Suppresses the error of a namespace that is being deleted, and so refuses new objects. Others, as of a quota, may end."""
+    """Suppresses the error of a namespace that is being deleted, and so rejects new objects. Others, as of a quota, may end."""
     try:
         yield
     except StatusError as error:
@@ -185,6 +185,6 @@ def ignoring_termination() -> Iterator[None]:
 
 
 def is_namespace_terminating(error: StatusError) -> bool:
-    """Whether an object was refused because its namespace is being deleted, so that a retry would not help."""
+    """Whether an object was rejected because its namespace is being deleted, so that a retry would not help."""
     causes = (error.details or {}).get("causes") or ()
     return any(cause.get("reason") == "NamespaceTerminating" for cause in causes)

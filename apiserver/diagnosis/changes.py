@@ -7,7 +7,7 @@
 
 Each kind has a watch of its own, so changes are gathered for a moment and put in the order of their resourceVersions.
 
-API servers keep recent changes for watches that begin in the past, and refuse one that begins too early with the oldest revision
+API servers keep recent changes for watches that begin in the past, and reject one that begins too early with the oldest revision
 that is left. This server also tells who made each change, and when (records.py).
 """
 
@@ -57,7 +57,7 @@ class ObjectChange(NamedTuple):
 class Changes:
     """resources: names by kind. namespace: None for all; nodes have none.
 
-    refused: the errors for those kinds that do not exist, or that this user may not read. present: the objects of the others, by
+    rejected: the errors for those kinds that do not exist, or that this user may not read. present: the objects of the others, by
     kind, as they are after `past` and before everything else.
     """
 
@@ -70,19 +70,19 @@ class Changes:
         self._happened = asyncio.Event()
         self._told = 0  # the revision up to which the authors are known
         self._tells_authors = True
-        self.refused: dict[str, StatusError] = {}
+        self.rejected: dict[str, StatusError] = {}
         self.present: dict[str, Objects] = {}
         self.past: list[ObjectChange] = []
 
     async def __aenter__(self) -> Changes:
-        """Returns when the objects and the past are known. Raises the error of the server if it refuses everything."""
-        self.refused = await find_refused(self._client, self._resources, self._namespace)
-        if len(self.refused) == len(self._resources):
-            raise next(iter(self.refused.values()))
+        """Returns when the objects and the past are known. Raises the error of the server if it rejects everything."""
+        self.rejected = await find_rejected(self._client, self._resources, self._namespace)
+        if len(self.rejected) == len(self._resources):
+            raise next(iter(self.rejected.values()))
         places = {
             kind: (name, _namespace_of(kind, self._namespace))
             for kind, name in self._resources.items()
-            if kind not in self.refused
+            if kind not in self.rejected
         }
         informers = {
             kind: self._informers.informer(name, namespace=namespace) for kind, (name, namespace) in places.items()
@@ -142,11 +142,11 @@ class Changes:
         administrators.
         """
         try:
-            answer = await self._client.raw("/kvcluster/authors", query={"after": str(self._told)})
+            response = await self._client.raw("/kvcluster/authors", query={"after": str(self._told)})
         except (StatusError, ServerUnreachableError) as error:
             self._tells_authors = not isinstance(error, StatusError) or error.code not in (403, 404, 405)
             return 0, {}
-        return answer["first"], answer["writes"]
+        return response["first"], response["writes"]
 
     def _receive(self, kind: str, old: Object | None, new: Object | None = None) -> None:
         found = new or old
@@ -167,7 +167,7 @@ async def find_alarms(client: Client) -> list[str]:
     return list((await ask_server(client, "/kvcluster/members")).get("alarms", ()))
 
 
-async def find_refused(client: Client, resources: Mapping[str, str], namespace: str | None) -> dict[str, StatusError]:
+async def find_rejected(client: Client, resources: Mapping[str, str], namespace: str | None) -> dict[str, StatusError]:
     """The errors for those kinds that do not exist, or that this user may not read."""
 
     async def read(kind: str, resource: str) -> StatusError | None:

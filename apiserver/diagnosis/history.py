@@ -193,8 +193,8 @@ async def ask_history(client: ApiClient, resource: ResourceName, name: str, name
     Raises StatusError NotFound if there is nothing known about such an object.
     """
     asked = {"object": f"{resource.plural}/{name}", "namespace": namespace or "default"}
-    answer = await ask_server(client, "/kvcluster/history", **asked)
-    found = History(Change(**change) for change in answer.get("changes", ()))
+    response = await ask_server(client, "/kvcluster/history", **asked)
+    found = History(Change(**change) for change in response.get("changes", ()))
     return found or build_last_changes(await client.get(resource, name, namespace), resource.plural)
 
 

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from apiserver.objects.meta import Object
 from kvcluster.process.local_socket import probe_local, serve_local
-from kvcluster.process.private_folder import PrivateFolder
+from kvcluster.process.private_dir import PrivateDir
 
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
 HOST_ANNOTATION = "nodes.kvcluster/kubelet-host"
@@ -64,15 +64,15 @@ class KubeletSocket:
         self._build: Callable[[], ConnectionServer] | None = None
         self._server: ConnectionServer | None = None
         self._listener: asyncio.Server | None = None
-        self._folder: PrivateFolder | None = None
+        self._directory: PrivateDir | None = None
 
     async def open(self, build: Callable[[], ConnectionServer]) -> Path:
         """Ends all connections, and returns the socket's path. build: creates the server of new connections."""
         await self.disconnect()
         self._build = build
-        if self._folder is None:
-            self._folder = PrivateFolder()
-        path = Path(self._folder.name) / SOCKET_NAME
+        if self._directory is None:
+            self._directory = PrivateDir()
+        path = Path(self._directory.name) / SOCKET_NAME
         if self._listener is None:
             self._listener = await serve_local(self._connect, path)
         return path
@@ -95,6 +95,6 @@ class KubeletSocket:
             self._listener.close()
             self._listener = None
         await self.disconnect()
-        if self._folder is not None:
-            self._folder.cleanup()
-            self._folder = None
+        if self._directory is not None:
+            self._directory.cleanup()
+            self._directory = None

@@ -149,7 +149,7 @@ def choose_protocol(request: web.BaseRequest, known: Sequence[str]) -> str | Non
     return known[0] if known[0] in offered else next((protocol for protocol in offered if protocol in known), None)
 
 
-def refuse_protocol(request: web.BaseRequest, known: Sequence[str]) -> web.Response:
+def reject_protocol(request: web.BaseRequest, known: Sequence[str]) -> web.Response:
     """The answer to a client that offers only protocols that the server does not know."""
     offered = ", ".join(value for name in (SOCKET_HEADER, SPDY_HEADER) for value in request.headers.getall(name, []))
     text = f"the server does not speak the requested protocols: {offered}; it knows {', '.join(filter(None, known))}"

@@ -57,9 +57,9 @@ from apiserver.scheduler.framework import (
     wait,
 )
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_to_status import Candidate, Nomination, Rejections
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 from apiserver.scheduler.profile import PluginError, WeightedPlugin
-from apiserver.scheduler.refusals import Candidate, Nomination, Refusals
 from apiserver.scheduler.scheduler import Scheduler
 from apiserver.scheduler.simulation import Placement, Simulation, simulate
 
@@ -100,7 +100,7 @@ __all__ = [
     "ProfileConfig",
     "QueueSortPlugin",
     "QueueingHintPlugin",
-    "Refusals",
+    "Rejections",
     "ReservePlugin",
     "RuleCountPlugin",
     "Scheduler",

@@ -10,7 +10,7 @@ The best nodes are those in the highest bucket of the best group. Without prefer
 
 For example, two equal pods want 1 CPU each. The nodes a and b have 4 free CPUs, c has none:
 
-    first pod    look       a: 187, b: 187, c: refused    groups {(): {187: a b}}, refusals {"Insufficient cpu": 1}
+    first pod    look       a: 187, b: 187, c: rejected    groups {(): {187: a b}}, rejections {"Insufficient cpu": 1}
                             a and b are equally good; b is chosen at random
     second pod   catch_up   b: 181                        groups {(): {187: a, 181: b}}
                             a is chosen; only b, which has changed, was rated again
@@ -25,7 +25,7 @@ from typing import Any
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import Code, Status, Tracker
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, refusal_of
+from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import Profile
 from apiserver.scheduler.ratings import Ratings
@@ -65,7 +65,7 @@ def size_of(buckets: Buckets) -> int:
 
 
 class Candidates:
-    """groups: the nodes that pass the filters of plugins with `sign`. refusals: the number of other nodes, by status.
+    """groups: the nodes that pass the filters of plugins with `sign`. rejections: the number of other nodes, by status.
 
     pod: any pod of the class. ratings: of the nodes for this pod. beside: for nodes with nominated pods, the last result: the
     node, these pods, and why the class does not fit beside them, or None. only: the names of the nodes that the pod can run on,
@@ -77,7 +77,7 @@ class Candidates:
         self, profile: Profile, pod: PodInfo, cache: Cache, ratings: Ratings, *, only: Iterable[str] | None = None
     ) -> None:
         self.groups: dict[Group, Buckets] = {}
-        self.refusals: Counter[Status] = Counter()
+        self.rejections: Counter[Status] = Counter()
         self.beside: dict[str, tuple[NodeInfo, list[PodInfo], Status | None]] = {}
         self._profile = profile
         self._cache = cache
@@ -108,7 +108,7 @@ class Candidates:
             group: {score: Bucket(bucket.names) for score, bucket in buckets.items()}
             for group, buckets in self.groups.items()
         }
-        twin.refusals, twin._answers = self.refusals.copy(), self._answers.copy()
+        twin.rejections, twin._answers = self.rejections.copy(), self._answers.copy()
         twin._use([(name, call_plugin(name, tracker.copy_for, pod)) for name, tracker in trackers])
         return twin
 
@@ -123,7 +123,7 @@ class Candidates:
             self._place(node_name)
             yield
         if self._only is not None and len(self._answers) < len(nodes):
-            self.refusals[NOT_NAMED] = len(nodes) - len(self._answers)
+            self.rejections[NOT_NAMED] = len(nodes) - len(self._answers)
 
     # ---- changes of nodes ----
 
@@ -159,7 +159,7 @@ class Candidates:
                     call_plugin(name, tracker.add_node, node)
 
     def _place(self, node_name: str) -> None:
-        """Puts the node into its bucket, or among the refusals."""
+        """Puts the node into its bucket, or among the rejections."""
         answer, known = self._ask(node_name), self._answers.get(node_name)
         if answer == known:
             return
@@ -169,7 +169,7 @@ class Candidates:
             return
         self._answers[node_name] = answer
         if isinstance(answer, Status):
-            self.refusals[answer] += 1
+            self.rejections[answer] += 1
             return
         group, score = answer
         buckets = self.groups.setdefault(group, {})
@@ -191,9 +191,9 @@ class Candidates:
     def _remove(self, node_name: str, answer: Status | tuple[Group, int]) -> None:
         del self._answers[node_name]
         if isinstance(answer, Status):
-            self.refusals[answer] -= 1
-            if not self.refusals[answer]:
-                del self.refusals[answer]
+            self.rejections[answer] -= 1
+            if not self.rejections[answer]:
+                del self.rejections[answer]
             return
         group, score = answer
         buckets = self.groups[group]
@@ -209,22 +209,22 @@ class Candidates:
         """The groups that pass the filters of the trackers."""
         if self.is_local:
             return self.groups
-        return {group: buckets for group, buckets in self.groups.items() if self._group_refusal(group) is None}
+        return {group: buckets for group, buckets in self.groups.items() if self._group_rejection(group) is None}
 
-    def count_refusals(self) -> Counter[Status]:
+    def count_rejections(self) -> Counter[Status]:
         """The number of nodes that do not fit, by status."""
-        refusals = self.refusals.copy()
+        rejections = self.rejections.copy()
         for group, buckets in self.groups.items():
-            status = self._group_refusal(group)
+            status = self._group_rejection(group)
             if status is not None:
-                refusals[status] += size_of(buckets)
-        return refusals
+                rejections[status] += size_of(buckets)
+        return rejections
 
-    def _group_refusal(self, group: Group) -> Status | None:
+    def _group_rejection(self, group: Group) -> Status | None:
         for index, name, tracker in self._filtering:
             status = call_plugin(name, tracker.filter, group[index])
             if not status.ok:
-                return refusal_of(name, status)
+                return rejection_of(name, status)
         return None
 
     def rate_groups(self, groups: Mapping[Group, Buckets]) -> dict[Group, int]:
@@ -271,7 +271,7 @@ class Candidates:
 
     def check(self, node: NodeInfo) -> Status | None:
         """Checks a changed copy of a node. Returns why pods of this class would not fit on it; None if they would."""
-        status = self._ratings.refusal(node)
+        status = self._ratings.rejection(node)
         for _, name, tracker in self._filtering if status is None else ():
             self._replace(name, tracker, node)
             try:
@@ -279,7 +279,7 @@ class Candidates:
             finally:
                 self._replace(name, tracker, self._cache.nodes[node.name])
             if not found.ok:
-                return refusal_of(name, found)
+                return rejection_of(name, found)
         return status
 
     def _replace(self, name: str, tracker: Tracker, node: NodeInfo) -> None:
@@ -291,7 +291,7 @@ class Candidates:
         """Whether changes of other nodes cannot affect whether a node fits."""
         return not self._filtering
 
-    def refusal(self, node_name: str) -> Status | None:
+    def rejection(self, node_name: str) -> Status | None:
         """Why the node is excluded; None if it fits."""
         answer = self._answers.get(node_name, NOT_NAMED)
-        return answer if isinstance(answer, Status) else self._group_refusal(answer[0])
+        return answer if isinstance(answer, Status) else self._group_rejection(answer[0])

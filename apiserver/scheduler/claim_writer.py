@@ -21,7 +21,7 @@ class BindingError(Exception):
 
 
 class ClaimWriter:
-    """All methods raise StatusError if the server refuses a request."""
+    """All methods raise StatusError if the server rejects a request."""
 
     def __init__(self, client: Client, clock: Clock) -> None:
         self._client = client
@@ -106,8 +106,8 @@ class ClaimWriter:
         for _ in range(ATTEMPTS - 1):
             try:
                 return await write(claim)
-            except StatusError as refusal:
-                if refusal.reason != "Conflict":
+            except StatusError as rejection:
+                if rejection.reason != "Conflict":
                     raise
             claim = await self._read(claim)
         return await write(claim)

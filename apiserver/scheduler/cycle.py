@@ -18,7 +18,14 @@ from apiserver.objects.placement import named_nodes
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.candidates import Candidates, Group
-from apiserver.scheduler.every_node import (
+from apiserver.scheduler.framework import CycleState, Status
+from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_to_status import Nomination, Rejections
+from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin
+from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.ratings import Ratings
+from apiserver.scheduler.uncached_plugins import (
     Filters,
     Groups,
     filter_nodes,
@@ -27,13 +34,6 @@ from apiserver.scheduler.every_node import (
     score_nodes,
     without,
 )
-from apiserver.scheduler.framework import CycleState, Status
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin
-from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.profile import Profile
-from apiserver.scheduler.ratings import Ratings
-from apiserver.scheduler.refusals import Nomination, Refusals
 
 log = logging.getLogger(__name__)
 
@@ -48,19 +48,19 @@ MAX_CLASSES = 64
 
 
 class Decision(NamedTuple):
-    """The chosen node; or None, with the reason and the plugins that refused the pod."""
+    """The chosen node; or None, with the reason and the plugins that rejected the pod."""
 
     node_name: str | None
     state: CycleState
     reason: str = ""
-    refused_by: tuple[str, ...] = ()
+    rejected_by: tuple[str, ...] = ()
     # A plugin had an error, so the pod is tried again after a back-off, not after an event.
     failed: bool = False
     nomination: Nomination = Nomination()
     # Equal for pods that fit on the same nodes; None: unlike any other pod.
     alike: Hashable = None
     # The events after which to try again, if a plugin has named some for this pod.
-    helped_by: tuple[str, ...] = ()
+    queueing_hints: tuple[str, ...] = ()
 
 
 def _names_nodes(pod: PodInfo) -> list[str] | None:
@@ -134,7 +134,7 @@ class Decider:
         try:
             gate = self._profile.gate(pod)  # checked again, because the plugin may have failed before
             if not gate.ok:
-                return Decision(None, {}, gate.reason, (gate.plugin,), helped_by=gate.helped_by)
+                return Decision(None, {}, gate.reason, (gate.plugin,), queueing_hints=gate.queueing_hints)
             return self._decide(pod)
         except PluginFailure as failure:
             return Decision(None, {}, str(failure), failed=True)
@@ -147,13 +147,13 @@ class Decider:
         if not nodes:
             return Decision(None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), alike=())
         state: CycleState = {}
-        filters, refusal = prepare_filters(self._profile, state, pod, nodes)
-        if refusal is not None:
-            return self._refuse(state, pod, self._refused_everywhere(pod, refusal), is_alone=True)
+        filters, rejection = prepare_filters(self._profile, state, pod, nodes)
+        if rejection is not None:
+            return self._reject(state, pod, self._rejected_everywhere(pod, rejection), is_alone=True)
         candidates, groups, statuses = self._search(state, pod, filters)
         if not groups:
-            refusals = self._refusals(state, pod, filters, candidates, statuses)
-            return self._refuse(state, pod, refusals, is_alone=bool(filters))
+            rejections = self._rejections(state, pod, filters, candidates, statuses)
+            return self._reject(state, pod, rejections, is_alone=bool(filters))
         nominated = self._cache.nominated_node(pod.key)
         if nominated and any(nominated in bucket for buckets in groups.values() for bucket in buckets.values()):
             return Decision(nominated, state)
@@ -162,17 +162,17 @@ class Decider:
             return Decision(self._best_of_all(state, pod, groups, totals), state)
         return Decision(self._best(groups, totals), state)
 
-    def _refused_everywhere(self, pod: PodInfo, refusal: Status) -> Refusals:
+    def _rejected_everywhere(self, pod: PodInfo, rejection: Status) -> Rejections:
         cache = self._cache
-        return Refusals(
+        return Rejections(
             nodes=cache.nodes,
-            counts={refusal: len(cache.nodes)},
-            find=lambda name: refusal,
-            check=lambda node: refusal,
+            counts={rejection: len(cache.nodes)},
+            find=lambda name: rejection,
+            check=lambda node: rejection,
             lowest_priority=cache.lowest_priority,
             nominated=cache.nominated_node(pod.key),
             expected=cache.nominated,
-            everywhere=refusal,
+            everywhere=rejection,
         )
 
     def _search(
@@ -185,9 +185,9 @@ class Decider:
             groups = without(groups, statuses)
         return candidates, filter_nodes(filters, state, pod, self._cache.nodes, groups, statuses), statuses
 
-    def _refusals(
+    def _rejections(
         self, state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates, statuses: dict[str, Status]
-    ) -> Refusals:
+    ) -> Rejections:
         """Why the pod fits on no node."""
 
         def check(node: NodeInfo) -> Status | None:
@@ -195,10 +195,10 @@ class Decider:
             status, others = look(node), self._nominated_beside(pod, node.name)
             return look(_with_pods(node, others)) if status is None and others else status
 
-        return Refusals(
+        return Rejections(
             nodes=self._cache.nodes,
-            counts=candidates.count_refusals() + Counter(statuses.values()),
-            find=lambda name: statuses.get(name) or candidates.refusal(name),
+            counts=candidates.count_rejections() + Counter(statuses.values()),
+            find=lambda name: statuses.get(name) or candidates.rejection(name),
             check=check,
             lowest_priority=self._cache.lowest_priority,
             nominated=self._cache.nominated_node(pod.key),
@@ -231,8 +231,8 @@ class Decider:
     def fitting(self, pod: PodInfo) -> list[NodeInfo]:
         """The nodes that fit before the `prepare` methods of plugins are called. Raises PluginFailure."""
         state: CycleState = {}
-        filters, refusal = prepare_filters(self._profile, state, pod, self._cache.nodes)
-        if refusal is not None or not self._cache.nodes:
+        filters, rejection = prepare_filters(self._profile, state, pod, self._cache.nodes)
+        if rejection is not None or not self._cache.nodes:
             return []
         _, groups, _ = self._search(state, pod, filters)
         buckets = chain.from_iterable(each.values() for each in groups.values())
@@ -300,7 +300,7 @@ class Decider:
         for node_name in self._cache.nominated:
             node = self._cache.nodes.get(node_name)
             others = self._nominated_beside(pod, node_name)
-            if node is None or not others or candidates.refusal(node_name) is not None:
+            if node is None or not others or candidates.rejection(node_name) is not None:
                 continue
             known = candidates.beside.get(node_name)
             if known is None or not is_lasting or known[0] is not node or known[1] != others:
@@ -315,22 +315,24 @@ class Decider:
         nominated = self._cache.nominated.get(node_name, {}).values()
         return [other for other in nominated if other.priority >= pod.priority and other.key != pod.key]
 
-    def _refuse(self, state: CycleState, pod: PodInfo, refusals: Refusals, *, is_alone: bool) -> Decision:
+    def _reject(self, state: CycleState, pod: PodInfo, rejections: Rejections, *, is_alone: bool) -> Decision:
         """Calls the `post_filter` methods. is_alone: equal pods may fit although this one does not."""
-        nomination, texts = self._nominate(state, pod, refusals)
-        plugins = [status.plugin for status in refusals.counts]
+        nomination, texts = self._nominate(state, pod, rejections)
+        plugins = [status.plugin for status in rejections.counts]
         in_order = tuple(name for name in self._profile.weights if name in plugins)
         is_alone = is_alone or bool(nomination.node_name) or _names_nodes(pod) is not None
         alike = None if is_alone else (self._profile.name, self._class_of(pod))
-        reason = f"{refusals.message} {', '.join(texts)}".rstrip()
-        helped_by = refusals.everywhere.helped_by if refusals.everywhere is not None else ()
-        return Decision(None, state, reason, in_order, nomination=nomination, alike=alike, helped_by=helped_by)
+        reason = f"{rejections.message} {', '.join(texts)}".rstrip()
+        queueing_hints = rejections.everywhere.queueing_hints if rejections.everywhere is not None else ()
+        return Decision(
+            None, state, reason, in_order, nomination=nomination, alike=alike, queueing_hints=queueing_hints
+        )
 
-    def _nominate(self, state: CycleState, pod: PodInfo, refusals: Refusals) -> tuple[Nomination, list[str]]:
+    def _nominate(self, state: CycleState, pod: PodInfo, rejections: Rejections) -> tuple[Nomination, list[str]]:
         """Calls the `post_filter` methods until one names a node. Returns its answer, and what the plugins say if none helps."""
         nomination, texts = Nomination(), []
         for name, method in self._profile.points["post_filter"]:
-            nomination = call_plugin(name, method, state, pod, refusals) or Nomination()
+            nomination = call_plugin(name, method, state, pod, rejections) or Nomination()
             if nomination.node_name and not nomination.reason:
                 return nomination, []
             texts += [nomination.reason] if nomination.reason else []

@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable
 
 from apiserver.client import Object
 from apiserver.scheduler.device_claims import DeviceClaims, allocation_of
-from apiserver.scheduler.devices import DeviceChoice, DeviceNeeds, Refusal, allocate, explain
+from apiserver.scheduler.devices import DeviceChoice, DeviceNeeds, Rejection, allocate, explain
 from apiserver.scheduler.extended_resources import ExtendedRequests, extended_claim, extended_requests
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
@@ -52,7 +52,7 @@ class DeviceSearch:
         needs, _ = self._needs_for(tuple(self._classes))
         return needs.key, self.left_over is None, *selectors
 
-    def look(self, node: NodeInfo) -> DeviceChoice | Refusal | None:
+    def look(self, node: NodeInfo) -> DeviceChoice | Rejection | None:
         """None: the pod needs no further devices on this node. Raises AllocationError."""
         needs, extended = self._needs_for(self._missing(node))
         if not self._open and not extended.requests:

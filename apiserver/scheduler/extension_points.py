@@ -16,8 +16,8 @@ from typing import Any, Protocol
 from apiserver.client import InformerFactory
 from apiserver.scheduler.framework import CycleState, Status, Tracker
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_to_status import Candidate, Nomination, Rejections
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.refusals import Candidate, Nomination, Refusals
 
 
 class NamedPlugin(Protocol):
@@ -134,13 +134,13 @@ class PostFilterPlugin(NamedPlugin, Protocol):
     """Makes room for a pod that fits on no node, as DefaultPreemption does."""
 
     @abstractmethod
-    def post_filter(self, state: CycleState, pod: PodInfo, refusals: Refusals, /) -> Nomination | None:
+    def post_filter(self, state: CycleState, pod: PodInfo, rejections: Rejections, /) -> Nomination | None:
         """Looks for a node on which the pod could run in a later attempt.
 
         Args:
             state: The values of this attempt.
             pod: The pod that fits on no node.
-            refusals: The status of each node, by name.
+            rejections: The status of each node, by name.
 
         Returns:
             `Nomination(node_name, victims)` nominates the node and deletes the victims; no further plugin is called.

@@ -2,7 +2,7 @@
 
     pre_enqueue ──▶ queue (sort_key) ──▶ pre_filter ─▶ filter ─▶ (post_filter) ─▶ pre_score ─▶ score ─▶ normalize_scores
         ──▶ reserve ─▶ permit ──▶ [binding, while the next pod is scheduled:] pre_bind ─▶ bind ─▶ post_bind
-                        └── any refusal after reserve: unreserve, in reverse order
+                        └── any rejection after reserve: unreserve, in reverse order
 
 extension_points.py declares each method. Source: Kubernetes' scheduling framework, KEP-624.
 """
@@ -46,16 +46,16 @@ class Status(NamedTuple):
     timeout_s: float = 0.0
     # Pods held by `permit` that may be bound now.
     allows: tuple[PodKey, ...] = ()
-    # For a refusal of `pre_enqueue` or `pre_filter`: the events after which the pod is tried again, instead of the plugin's. They
+    # For a rejection of `pre_enqueue` or `pre_filter`: the events after which the pod is tried again, instead of the plugin's. They
     # may name an object: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
-    helped_by: tuple[str, ...] = ()
+    queueing_hints: tuple[str, ...] = ()
 
     @property
     def ok(self) -> bool:
         return self.code is Code.SUCCESS
 
     @property
-    def refused(self) -> bool:
+    def rejected(self) -> bool:
         return self.code in (Code.UNSCHEDULABLE, Code.UNRESOLVABLE)
 
 
@@ -63,7 +63,7 @@ class Tracker(Protocol):
     """Keeps statistics about the pods of all nodes, for one class of equal pods.
 
     Nodes for which `group` returns equal values get the same results from `filter` and `score`. filters: whether `filter` can
-    refuse a node.
+    reject a node.
     """
 
     filters: bool
@@ -98,14 +98,14 @@ def unschedulable(reason: str) -> Status:
     return Status(Code.UNSCHEDULABLE, reason)
 
 
-def unresolvable(reason: str, *helped_by: str) -> Status:
+def unresolvable(reason: str, *queueing_hints: str) -> Status:
     """Rejects a pod or a node in a way that preemption cannot resolve (upstream: UnschedulableAndUnresolvable).
 
     Args:
         reason: Appears in the pod's condition and events.
-        *helped_by: In `pre_enqueue` and `pre_filter`, the events that cause a retry, instead of the plugin's `events`.
+        *queueing_hints: In `pre_enqueue` and `pre_filter`, the events that cause a retry, instead of the plugin's `events`.
     """
-    return Status(Code.UNRESOLVABLE, reason, helped_by=helped_by)
+    return Status(Code.UNRESOLVABLE, reason, queueing_hints=queueing_hints)
 
 
 def wait(timeout_s: float) -> Status:

@@ -24,10 +24,10 @@ class Permits:
         self._answers[key] = asyncio.get_running_loop().create_future()
 
     async def wait(self, key: PodKey, held: Status) -> Status:
-        """Returns the answer for a pod, or a refusal after `held.timeout_s` seconds; 0: no limit. held: the plugin's status."""
+        """Returns the answer for a pod, or a rejection after `held.timeout_s` seconds; 0: no limit. held: the plugin's status."""
         answer = self._answers[key]
         timer = (
-            self._clock.call_later(held.timeout_s, self._refuse_late, answer, held.plugin) if held.timeout_s else None
+            self._clock.call_later(held.timeout_s, self._reject_late, answer, held.plugin) if held.timeout_s else None
         )
         try:
             return await answer
@@ -36,7 +36,7 @@ class Permits:
                 timer.cancel()
             del self._answers[key]
 
-    def _refuse_late(self, answer: asyncio.Future[Status], plugin: str) -> None:
+    def _reject_late(self, answer: asyncio.Future[Status], plugin: str) -> None:
         if not answer.done():
             answer.set_result(Status(Code.UNSCHEDULABLE, "timed out waiting for a permit", plugin))
 

@@ -102,8 +102,8 @@ def check_score(name: str, node_name: object, score: object) -> int:
     return score
 
 
-def refusal_of(name: str, status: Status, point: str = "filter") -> Status:
+def rejection_of(name: str, status: Status, point: str = "filter") -> Status:
     """The status with the plugin's name. Raises PluginFailure if it is an error."""
-    if not status.refused:
+    if not status.rejected:
         raise PluginFailure(f"{running(point, name)}: {status.reason or status.code.name}")
     return status._replace(plugin=name)

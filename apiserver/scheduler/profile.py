@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.framework import SUCCESS, Status
-from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, refusal_of
+from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, rejection_of
 from apiserver.scheduler.plugin_checks import METHODS, find_problems
 
 BUILT_IN = "apiserver.scheduler.plugins."
@@ -90,11 +90,11 @@ class Profile:
         return (point, name) not in self._left_out and (point, "*") not in self._left_out
 
     def gate(self, pod: Any) -> Status:
-        """Calls the pre_enqueue methods. Returns the first refusal, or SUCCESS. Raises PluginFailure."""
+        """Calls the pre_enqueue methods. Returns the first rejection, or SUCCESS. Raises PluginFailure."""
         for name, method in self.points["pre_enqueue"]:
             status = call_for_status(name, method, pod)
             if not status.ok:
-                return refusal_of(name, status, "pre_enqueue")
+                return rejection_of(name, status, "pre_enqueue")
         return SUCCESS
 
     @property
@@ -104,7 +104,7 @@ class Profile:
         return [resource for resource in dict.fromkeys(events) if resource not in ("", "Node", "Pod")]
 
     def may_help(self, event: str, *objects: Any) -> bool:
-        """Whether a change of an object other than a node or pod may help a pod that a plugin has refused."""
+        """Whether a change of an object other than a node or pod may help a pod that a plugin has rejected."""
         for plugin, _ in self.plugins:
             if event in getattr(plugin, "events", ()):
                 method = getattr(plugin, "may_help", None)
@@ -113,7 +113,7 @@ class Profile:
         return False
 
     def events_of(self, names: Iterable[str]) -> list[str]:
-        """The cluster events after which a pod refused by these plugins is tried again; "*" for a plugin without `events`."""
+        """The cluster events after which a pod rejected by these plugins is tried again; "*" for a plugin without `events`."""
         wanted = list(names)
         events: dict[str, None] = {}
         for plugin, _ in self.plugins:

@@ -1,6 +1,6 @@
 """The queue of pods that need a node.
 
-                  add ──▶ gated (pre_enqueue refused; asked again when the pod is updated, or after an event that it has named)
+                  add ──▶ gated (pre_enqueue rejected; asked again when the pod is updated, or after an event that it has named)
                    │
                    ▼               pop                        unschedulable
                 active ───────────────────────▶ in flight ──────────────────────▶ waiting, with equal pods
@@ -9,7 +9,7 @@
                    └────────────────────────── back-off ◀─────────────────────────────┘
 
 `active` is a heap, ordered by the profile's sort key. A pod that does not fit anywhere waits for an event that may change this
-(`events` of the plugins that refused it), and then for its back-off: 1 s, doubling up to 10 s. After an error, only the errors in
+(`events` of the plugins that rejected it), and then for its back-off: 1 s, doubling up to 10 s. After an error, only the errors in
 a row count for the back-off, so that a pod that has waited long is not delayed by it. Events that happen while the pod is in
 flight count too, so that none is missed. An event is a text such as "Node/Add"; one about a certain object ends with a space and
 its key: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
@@ -57,33 +57,33 @@ def _discard(index: dict[str, dict[Any, None]], event: str, key: Hashable) -> No
 class QueuedPod:
     """A pod and its history. alike: a value that is equal for pods that fit on the same nodes.
 
-    refusals, errors: how often it fitted nowhere, and how many attempts in a row have failed since. opened_by: the events after
+    rejections, errors: how often it fitted nowhere, and how many attempts in a row have failed since. opened_by: the events after
     which a gated pod is asked again.
     """
 
-    __slots__ = ("info", "added_s", "parked_s", "attempts", "refusals", "errors", "due_s", "alike", "opened_by")
+    __slots__ = ("info", "added_s", "parked_s", "attempts", "rejections", "errors", "due_s", "alike", "opened_by")
 
     def __init__(self, info: PodInfo, now_s: float) -> None:
         self.info = info
         self.added_s = now_s
         self.parked_s = now_s
-        self.attempts = self.refusals = self.errors = 0
+        self.attempts = self.rejections = self.errors = 0
         self.due_s = 0.0
         self.alike: Hashable = None
         self.opened_by: Collection[str] = ()
 
 
 class Waiting:
-    """Equal pods that fit nowhere. helped_by: the events after which one is tried. scout: the pod that is being tried.
+    """Equal pods that fit nowhere. queueing_hints: the events after which one is tried. scout: the pod that is being tried.
 
     reported_s: when a new reason was last reported for one of them.
     """
 
-    __slots__ = ("pods", "helped_by", "tried_s", "scout", "reported_s")
+    __slots__ = ("pods", "queueing_hints", "tried_s", "scout", "reported_s")
 
     def __init__(self) -> None:
         self.pods: dict[PodKey, QueuedPod] = {}
-        self.helped_by: Collection[str] = ()
+        self.queueing_hints: Collection[str] = ()
         self.tried_s = 0.0
         self.scout: PodKey | None = None
         self.reported_s = -REPORT_EVERY_S
@@ -93,7 +93,7 @@ class SchedulingQueue:
     """The pods without a node, in the states above.
 
     sort_key(info, added_s)  the order of `active`
-    gate(info)               None, or the events after which to ask again if a pre_enqueue method refuses the pod
+    gate(info)               None, or the events after which to ask again if a pre_enqueue method rejects the pod
     initial_backoff_s        after the first failed attempt; doubled by each further one, up to max_backoff_s
     max_unschedulable_s      after this time, a pod is tried again even without an event
     """
@@ -204,7 +204,7 @@ class SchedulingQueue:
 
     def _activate_after_backoff(self, queued: QueuedPod) -> None:
         """Moves the pod to `active`, or to back-off if that is not over."""
-        queued.due_s = queued.parked_s + self.backoff_s(queued.errors or queued.refusals)
+        queued.due_s = queued.parked_s + self.backoff_s(queued.errors or queued.rejections)
         if queued.due_s <= self._clock.monotonic_s():
             self._activate(queued)
             return
@@ -245,10 +245,10 @@ class SchedulingQueue:
 
     # ---- pods that fit nowhere ----
 
-    def park(self, queued: QueuedPod, helped_by: Collection[str], alike: Hashable = None) -> bool:
+    def park(self, queued: QueuedPod, queueing_hints: Collection[str], alike: Hashable = None) -> bool:
         """Puts back a pod in flight that could not be placed. Returns False if the pod was removed meanwhile.
 
-        helped_by: the events after which to try again; {"*"}: after the back-off. alike: a value that is equal for pods that fit
+        queueing_hints: the events after which to try again; {"*"}: after the back-off. alike: a value that is equal for pods that fit
         on the same nodes; None: unlike any other pod.
         """
         key = queued.info.key
@@ -256,14 +256,14 @@ class SchedulingQueue:
         if popped is None:
             return False
         queued.parked_s = self._clock.monotonic_s()
-        if ANY_EVENT in helped_by:
+        if ANY_EVENT in queueing_hints:
             queued.errors += 1
         else:
-            queued.refusals, queued.errors = queued.refusals + 1, 0
-        missed = popped < 0 or any(self._last_events.get(_kind(event), 0) > popped for event in helped_by)
-        if missed or ANY_EVENT in helped_by:
+            queued.rejections, queued.errors = queued.rejections + 1, 0
+        missed = popped < 0 or any(self._last_events.get(_kind(event), 0) > popped for event in queueing_hints)
+        if missed or ANY_EVENT in queueing_hints:
             self._activate_after_backoff(queued)
-            if ANY_EVENT in helped_by and self._leave(queued):
+            if ANY_EVENT in queueing_hints and self._leave(queued):
                 self._send_scout(queued.alike)  # the error may concern this pod only
             return True
         if self._leave(queued):
@@ -271,7 +271,7 @@ class SchedulingQueue:
         queued.alike = key if alike is None else (alike, queued.info.priority)
         waiting = self._waiting.setdefault(queued.alike, Waiting())
         waiting.pods[key] = queued
-        waiting.helped_by = helped_by
+        waiting.queueing_hints = queueing_hints
         if waiting.scout is None:
             self._rest(queued.alike)
         return True
@@ -308,7 +308,7 @@ class SchedulingQueue:
         if waiting is not None:
             waiting.tried_s = self._clock.monotonic_s()
             self._waiting.move_to_end(alike)
-            for event in waiting.helped_by:
+            for event in waiting.queueing_hints:
                 self._helped.setdefault(event, {})[alike] = None
 
     def _send_scout(self, alike: Hashable) -> None:
@@ -316,7 +316,7 @@ class SchedulingQueue:
         waiting = self._waiting.get(alike)
         if waiting is None or waiting.scout is not None:
             return
-        for event in waiting.helped_by:
+        for event in waiting.queueing_hints:
             _discard(self._helped, event, alike)
         if not waiting.pods:
             del self._waiting[alike]

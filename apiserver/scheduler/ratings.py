@@ -12,7 +12,7 @@ from typing import Any
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import CycleState, Status
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, refusal_of
+from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import Profile
 
@@ -36,11 +36,11 @@ class Ratings:
         self._position = cache.position
 
     def rate(self, node: NodeInfo) -> Status | Rating:
-        """The refusal or the rating of a node in the cache."""
+        """The rejection or the rating of a node in the cache."""
         self._forget_changed()
         known = self._known.get(node.name)
         if known is None:
-            known = self._known[node.name] = self.refusal(node) or self._rate(node)
+            known = self._known[node.name] = self.rejection(node) or self._rate(node)
         return known
 
     def _forget_changed(self) -> None:
@@ -54,12 +54,12 @@ class Ratings:
         for change in changes:
             self._known.pop(change.node_name, None)
 
-    def refusal(self, node: NodeInfo) -> Status | None:
+    def rejection(self, node: NodeInfo) -> Status | None:
         """Why these pods do not fit on a node, which may be a changed copy; None if they do."""
         for name, method in self._profile.signed["filter"]:
             status = call_for_status(name, method, self._state, self._pod, node)
             if not status.ok:
-                return refusal_of(name, status)
+                return rejection_of(name, status)
         return None
 
     def _rate(self, node: NodeInfo) -> Rating:

@@ -4,7 +4,7 @@ One task takes one pod at a time and chooses its node (cycle.py). The pod is ass
 bound by a task of its own, so that the next pod does not wait for the API server. A limited number of pods is bound at a time.
 
     informers ─▶ queue ─pop▶ schedule ─▶ assume ─▶ reserve ─▶ permit ─▶ task: pre_bind ─▶ bind ─▶ post_bind
-                   ▲            │ no node                                 │ refused
+                   ▲            │ no node                                 │ rejected
                    └── park ◀───┴──────────────────◀── forget, unreserve ─┘
 
 event_handlers.py fills the queue and the cache. reports.py reports pods that fit nowhere to users.
@@ -27,13 +27,13 @@ from apiserver.scheduler.cycle import Decider, Decision
 from apiserver.scheduler.event_handlers import EventHandlers
 from apiserver.scheduler.evictions import evict
 from apiserver.scheduler.framework import SUCCESS, Code, Status, error
+from apiserver.scheduler.node_to_status import Candidate, Nomination
 from apiserver.scheduler.permits import Permits
 from apiserver.scheduler.plugin_calls import PluginFailure, call_async, call_for_status, call_plugin, describe_exception
 from apiserver.scheduler.plugins.default_preemption import nominate_best
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 from apiserver.scheduler.profile import PluginError, Profile
 from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
-from apiserver.scheduler.refusals import Candidate, Nomination
 from apiserver.scheduler.reports import Report, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
 from kvcluster.process.tasks import Tasks, end_tasks
@@ -101,7 +101,7 @@ class Scheduler:
             status: Status = self._call(info, self._profile(info).gate, info)
         except PluginFailure:
             return None
-        return None if status.ok else status.helped_by
+        return None if status.ok else status.queueing_hints
 
     def _sort_key(self, info: PodInfo, added_s: float) -> tuple[Any, ...]:
         """If the plugin fails, the pod comes first."""
@@ -229,7 +229,7 @@ class Scheduler:
         self._wake.set()
 
     def _reserve(self, profile: Profile, decision: Decision, info: PodInfo) -> tuple[Status, list[str]]:
-        """Calls the `reserve` and `permit` methods. Returns a refusal, WAIT or SUCCESS, and the plugins without `pre_bind`."""
+        """Calls the `reserve` and `permit` methods. Returns a rejection, WAIT or SUCCESS, and the plugins without `pre_bind`."""
         waiting, idle = SUCCESS, []
         for point in ("reserve", "permit"):
             for name, method in profile.points[point]:
@@ -254,8 +254,8 @@ class Scheduler:
             except PluginFailure as failure:
                 log.warning("pod %s: %s", queued.info.name, failure)
         self.cache.forget(queued.info.key)
-        refused_by = (status.plugin,) if status.refused else ()
-        self._park(queued, profile, Decision(None, {}, status.reason, refused_by, failed=not status.refused))
+        rejected_by = (status.plugin,) if status.rejected else ()
+        self._park(queued, profile, Decision(None, {}, status.reason, rejected_by, failed=not status.rejected))
         self._handlers.on_event("Pod/Delete")
 
     async def _bind(
@@ -303,10 +303,10 @@ class Scheduler:
         self._permits.answer(key, Status(Code.SUCCESS))
 
     def reject(self, key: PodKey, reason: str) -> None:
-        """Refuses a pod that a permit plugin holds, and puts it back into the queue."""
+        """Rejects a pod that a permit plugin holds, and puts it back into the queue."""
         self._permits.answer(key, Status(Code.UNSCHEDULABLE, reason))
 
-    # ---- refusals ----
+    # ---- rejections ----
 
     def _park(self, queued: QueuedPod, profile: Profile, decision: Decision) -> None:
         nomination = decision.nomination
@@ -322,12 +322,12 @@ class Scheduler:
             self.cache.withdraw(queued.info.key)
         else:
             self.cache.nominate(queued.info, nomination.node_name)
-        events = decision.helped_by or tuple(profile.events_of(decision.refused_by))
-        helped_by = (ANY_EVENT,) if decision.failed else events
+        events = decision.queueing_hints or tuple(profile.events_of(decision.rejected_by))
+        queueing_hints = (ANY_EVENT,) if decision.failed else events
         if nomination.victims:
-            self._preemptions.start(self._preempt(queued, nomination, helped_by))
+            self._preemptions.start(self._preempt(queued, nomination, queueing_hints))
         else:
-            self.queue.park(queued, helped_by, decision.alike)
+            self.queue.park(queued, queueing_hints, decision.alike)
 
     async def _run_preempt_plugins(self, queued: QueuedPod, profile: Profile, decision: Decision) -> None:
         """Lets plugins choose among the candidates for preemption, and then parks the pod, which stays in flight until then."""
@@ -342,7 +342,7 @@ class Scheduler:
         self._park(queued, profile, decision._replace(nomination=nomination))
         self._wake.set()
 
-    async def _preempt(self, queued: QueuedPod, nomination: Nomination, helped_by: Collection[str]) -> None:
+    async def _preempt(self, queued: QueuedPod, nomination: Nomination, queueing_hints: Collection[str]) -> None:
         """Deletes the victims. Until that is done, the pod stays in flight, so that it does not look for more victims.
 
         If a victim cannot be deleted, no event will follow, so the pod is tried again after its back-off.
@@ -355,5 +355,5 @@ class Scheduler:
                 context = self._client, self._recorder, self._clock
                 evictions.append(evict(*context, victim, queued.info, nomination.node_name or ""))
         have_all_gone = all(await asyncio.gather(*evictions))
-        self.queue.park(queued, helped_by if have_all_gone else (ANY_EVENT,))
+        self.queue.park(queued, queueing_hints if have_all_gone else (ANY_EVENT,))
         self._wake.set()

@@ -116,7 +116,7 @@ class Simulation:
             decision = decider.decide(pod)
             why = f"preempted {', '.join(victim.name for victim in victims)}"
         if decision.node_name is None:
-            if DynamicResources.name in decision.refused_by:
+            if DynamicResources.name in decision.rejected_by:
                 why = "\n".join([why, *explain_devices(decision.state, self.nodes)])
             return Placement(pod.name, "", why, {})
         scores = decider.explain(pod, decision.node_name)

@@ -24,7 +24,7 @@ DRIVER, KIND = "gpu.example.com", "example.com/gpu"
 
 
 class Driver:
-    """kubelet: its folder. cdi: the folder for descriptions of devices. gpus: their number."""
+    """kubelet: its directory. cdi: the directory for descriptions of devices. gpus: their number."""
 
     def __init__(self, api: client.ResourceV1Api, node: str, kubelet: Path, cdi: Path, gpus: int = 4) -> None:
         self._api, self._node, self._cdi, self._gpus = api, node, cdi, gpus
@@ -52,7 +52,7 @@ class Driver:
     def publish(self, status: pb.DriverRegistered) -> pb.DevicesEmpty:
         """Tells the scheduler which devices the node has."""
         if not status.plugin_registered:
-            print("the kubelet refuses this driver:", status.error, file=sys.stderr)
+            print("the kubelet rejects this driver:", status.error, file=sys.stderr)
             return pb.DevicesEmpty()
         devices = [{"name": f"gpu-{n}", "capacity": {"memory": {"value": "80Gi"}}} for n in range(self._gpus)]
         pool = {"name": self._node, "generation": 1, "resourceSliceCount": 1}
@@ -117,7 +117,7 @@ def add_service(server: grpc.Server, name: str, methods: dict[str, tuple[Callabl
 def main(node: str, kubelet: str = "", cdi: str = "") -> None:
     config.load_config()
     if not kubelet:
-        kubelet = client.CoreV1Api().read_node(node).metadata.annotations["nodes.kvcluster/kubelet-folder"]
+        kubelet = client.CoreV1Api().read_node(node).metadata.annotations["nodes.kvcluster/kubelet-directory"]
     Driver(client.ResourceV1Api(), node, Path(kubelet), Path(cdi or f"{kubelet}/cdi")).start().wait_for_termination()
 
 

@@ -1,5 +1,5 @@
 # Runs the driver on every node. The paths are those of every Kubernetes cluster: on the real nodes of `apiserver up`, they lead to
-# the folders of the pod's own node. With `--runtime process`, the programs of this machine are the image.
+# the directories of the pod's own node. With `--runtime process`, the programs of this machine are the image.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: gpu-driver, namespace: kube-system}

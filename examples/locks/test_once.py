@@ -48,7 +48,7 @@ async def test_a_worker_whose_lock_has_expired_stores_nothing(etcd, workers):
     assert etcd.get("results/sum") == "quick"
 
 
-async def test_a_worker_without_a_majority_fails_and_the_others_continue(etcd, workers):
+async def test_a_worker_without_a_quorum_fails_and_the_others_continue(etcd, workers):
     async def do() -> bytes:
         return b"42"
 

@@ -43,21 +43,21 @@ def make_image() -> bool:
         print(f"The image cannot be built: {error}. The containers use the programs of this machine.")
     if not Path("/usr/bin/python3").exists():
         raise SystemExit("The demo cannot run here. This machine has no /usr/bin/python3.")
-    with TemporaryDirectory() as folder:
-        write_bare_image(Path(folder) / "image.tar", IMAGE)
-        ImageArchives().add(Path(folder) / "image.tar")
+    with TemporaryDirectory() as directory:
+        write_bare_image(Path(directory) / "image.tar", IMAGE)
+        ImageArchives().add(Path(directory) / "image.tar")
     return False
 
 
-def load_shop(folders: Mapping[str, Path]) -> list[dict]:
-    """The objects of shop.yaml. folders: folders of this machine to mount into all containers, by their mount path."""
+def load_shop(directories: Mapping[str, Path]) -> list[dict]:
+    """The objects of shop.yaml. directories: directories of this machine to mount into all containers, by their mount path."""
     objects = load_manifests(HERE / "shop.yaml")
     for obj in objects:
         if obj["kind"] in ("Deployment", "StatefulSet"):
             pod = obj["spec"]["template"]["spec"]
-            for path, folder in folders.items():
+            for path, directory in directories.items():
                 name = path.strip("/")
-                pod.setdefault("volumes", []).append({"name": name, "hostPath": {"path": str(folder)}})
+                pod.setdefault("volumes", []).append({"name": name, "hostPath": {"path": str(directory)}})
                 for container in pod["containers"]:
                     mount = {"name": name, "mountPath": path, "readOnly": True}
                     container.setdefault("volumeMounts", []).append(mount)
@@ -112,12 +112,12 @@ async def visitors(session: aiohttp.ClientSession, url: str):
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def play(session: aiohttp.ClientSession, runtime: str, folders: Mapping[str, Path]) -> None:
+async def play(session: aiohttp.ClientSession, runtime: str, directories: Mapping[str, Path]) -> None:
     async with AsyncLocalCluster(nodes=3, runtime=runtime) as cluster:
         kube = cluster.objects
         print(f"The cluster has three nodes. Watch what happens there: {await cluster.page()}")
         print("Deploying the shop …")
-        await kube.apply(load_shop(folders))
+        await kube.apply(load_shop(directories))
         for name in ("deployment/prices", "deployment/web", "statefulset/orders"):
             await kube.wait(name, is_rolled_out)
         service = await kube.wait("service/web", lambda service: service["status"]["loadBalancer"].get("ingress"))
@@ -164,20 +164,20 @@ async def find_url(service: dict) -> str:
         return f"http://{address}:{port['nodePort']}"
 
 
-async def main(runtime: str, folders: Mapping[str, Path]) -> None:
+async def main(runtime: str, directories: Mapping[str, Path]) -> None:
     network = await open_node()
     await network.close()
     if network.limits:
         raise SystemExit(f"The demo cannot run here. {network.limits}")
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
-        await play(session, runtime, folders)
+        await play(session, runtime, directories)
 
 
 if __name__ == "__main__":
     runtime = sys.argv[1] if len(sys.argv) > 1 else "process"
-    folders = {"/shop": HERE / "programs"}
+    directories = {"/shop": HERE / "programs"}
     if runtime == "cri":
         if missing := missing_packages("cri"):
             raise SystemExit(f"The demo cannot run here. It needs more programs: apt-get install {' '.join(missing)}")
-        folders = {} if make_image() else {**folders, "/usr": Path("/usr")}
-    asyncio.run(main(runtime, folders))
+        directories = {} if make_image() else {**directories, "/usr": Path("/usr")}
+    asyncio.run(main(runtime, directories))

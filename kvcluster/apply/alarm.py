@@ -1,7 +1,7 @@
-"""Cluster-wide alarms, and the requests that are refused while they are active (etcd: server/etcdserver/apply).
+"""Cluster-wide alarms, and the requests that are rejected while they are active (etcd: server/etcdserver/apply).
 
-    NOSPACE    a member's store exceeds its quota: refuses everything that adds data; deletes, compaction and reads go on
-    CORRUPT    the members' data differ: refuses all reads and writes through the log
+    NOSPACE    a member's store exceeds its quota: rejects everything that adds data; deletes, compaction and reads go on
+    CORRUPT    the members' data differ: rejects all reads and writes through the log
 
 An alarm is (type, member). It stays active until it is disarmed, even if its cause has gone.
 """
@@ -43,7 +43,7 @@ def alarms_body(alarms: list[tuple[int, int]]) -> bytes:
     return pb.AlarmResponse(alarms=members).SerializeToString()
 
 
-def refusal(state: State, op: int, request: Any) -> EtcdError | None:
+def rejection(state: State, op: int, request: Any) -> EtcdError | None:
     """Returns the error for an entry that an active alarm forbids, or None."""
     kinds = {kind for kind, _ in state.alarms}
     if CORRUPT in kinds and op in _OF_DATA:

@@ -8,7 +8,7 @@ from kvcluster.errors import EtcdError
 class Applied:
     """`body` is the encoded response without its header (field 1): header + body is the whole response.
 
-    `revision`: the store's, for the header. `error`: the request was refused and changed nothing; body is then empty.
+    `revision`: the store's, for the header. `error`: the request was rejected and changed nothing; body is then empty.
     """
 
     __slots__ = ("revision", "body", "error")

@@ -2,7 +2,7 @@
 
 This is the only place where entries change the replicated state. It does not repeat the checks made before a request is proposed
 (checks.py, and `check_forwarded` for requests from other members): invalid requests never enter the log. An entry that cannot be
-decoded, from a newer version or a malicious member, is refused by all members alike.
+decoded, from a newer version or a malicious member, is rejected by all members alike.
 
 Payloads are the client's own request bytes. The member that proposed an entry has parsed them already, and passes the message on.
 """
@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from kvcluster import pb
 from kvcluster.apply import ops
-from kvcluster.apply.alarm import apply_alarm, refusal
+from kvcluster.apply.alarm import apply_alarm, rejection
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.attributes import apply_attributes, apply_downgrade
 from kvcluster.apply.auth import AUTH_TABLE, check_access, split_identity
@@ -114,7 +114,7 @@ class Applier:
             return Applied(state.store.revision, b"", UnreadableEntryError())
         try:
             check_access(state, op, who, request)
-            error = refusal(state, op, request)
+            error = rejection(state, op, request)
             if error is not None:
                 raise error
             return function(state, request)

@@ -4,7 +4,7 @@
     2. check     the chosen operations are checked on that state: leases exist, ignore_* keys exist, revisions can be read
     3. execute   one operation after the other; later ones see the changes of earlier ones; all get one revision
 
-So a refused transaction changes nothing. The results of the compares are kept as a list, in the order in which the transactions
+So a rejected transaction changes nothing. The results of the compares are kept as a list, in the order in which the transactions
 are visited.
 """
 

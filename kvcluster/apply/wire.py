@@ -50,8 +50,8 @@ def put_txn_body(succeeded: bool, revision: int, put: bytes) -> bytes:
     if put:
         return txn_body(succeeded, (encode_response(b"\x12", revision_header(revision), put),))
     number = encode_varint(revision)
-    answer = _PUT_ANSWERS[len(number)] + number
-    return b"\x10\x01" + answer if succeeded else answer
+    response = _PUT_ANSWERS[len(number)] + number
+    return b"\x10\x01" + response if succeeded else response
 
 
 def revision_header(revision: int) -> bytes:

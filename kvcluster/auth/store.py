@@ -3,7 +3,7 @@
     disabled ──enable (user root holds role root)──▶ enabled ──disable──▶ disabled      no checks while disabled
 
 Each change increments `revision`, which starts at 1. A request carries the revision at which its token was issued. If that is
-older than the store's, the request is refused ("revision of auth store is old") and the client asks for a new token: a check
+older than the store's, the request is rejected ("revision of auth store is old") and the client asks for a new token: a check
 against old permissions never allows a request under new ones.
 
 `tokens` contains the simple tokens that were issued. Every member gets them from the log, and drops those that were not used on

@@ -12,12 +12,12 @@ from __future__ import annotations
 import gc
 import sys
 
-from kvcluster.process.ending import ending_at_once
+from kvcluster.process.fast_exit import fast_exit
 
 
 def main() -> None:
     """Entry point of the console script."""
-    with ending_at_once():
+    with fast_exit():
         run(sys.argv[1:])
 
 

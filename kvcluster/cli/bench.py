@@ -153,12 +153,12 @@ for _name, (_text, _fields) in WORKLOADS.items():
 @bench.command("compare")
 def compare_command(
     a: Annotated[
-        Path, typer.Argument(help="Result file (--json) to compare with, or a folder with those of several runs.")
+        Path, typer.Argument(help="Result file (--json) to compare with, or a directory with those of several runs.")
     ],
-    b: Annotated[Path, typer.Argument(help="Result file or folder to compare.")],
+    b: Annotated[Path, typer.Argument(help="Result file or directory to compare.")],
 ) -> None:
     """Compare two servers, each by one run or several: print the medians, their ratio and the spread of each figure."""
-    from kvcluster.load.report import compare_text, read_runs
+    from kvcluster.bench.report import compare_text, read_runs
 
     try:
         first, second = read_runs(a), read_runs(b)
@@ -169,8 +169,8 @@ def compare_command(
 
 def run_bench(workload: str, values: dict[str, Any]) -> int:
     """Runs a workload and returns the exit code. values: the fields of the plan, and those of OUTPUT."""
-    from kvcluster.load import Plan
-    from kvcluster.load.report import parse_condition
+    from kvcluster.bench import Plan
+    from kvcluster.bench.report import parse_condition
 
     output = {name: values.pop(name) for name in OUTPUT}
     try:
@@ -197,16 +197,16 @@ def _check_files(output: Mapping[str, Any]) -> None:
     for name in ("json_file", "csv_file", "html_file", "png_file"):
         path = output[name]
         if path is not None and not path.absolute().parent.is_dir():
-            raise ConfigError(f"{path}: the folder {path.absolute().parent} does not exist")
+            raise ConfigError(f"{path}: the directory {path.absolute().parent} does not exist")
     if output["html_file"] or output["png_file"]:
-        from kvcluster.load.report import check_plots
+        from kvcluster.bench.report import check_plots
 
         check_plots()
 
 
 def _run(plan: Any, output: Mapping[str, Any], judge: Callable[[Any], int]) -> int:
     """plan: a load.Plan. judge: load.Result → exit code."""
-    from kvcluster.load import follow, run_on_dask, run_plan
+    from kvcluster.bench import follow, run_on_dask, run_plan
 
     async def run() -> int:
         with follow(plan, quiet=output["no_progress"]) as on_progress:
@@ -221,7 +221,7 @@ def _run(plan: Any, output: Mapping[str, Any], judge: Callable[[Any], int]) -> i
 
 def _write(result: dict[str, Any], output: Mapping[str, Any]) -> int:
     """Writes the report to stdout, and the requested files."""
-    from kvcluster.load.report import build_csv, build_html, build_text, draw_png, encode_json
+    from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json
 
     say(build_text(result), end="")
     try:

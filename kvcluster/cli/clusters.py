@@ -1,6 +1,6 @@
 """The commands for clusters of local processes: start, inspect, break, repair and end them.
 
-`up` starts the members in the background and records them in a state folder, where the other commands find them
+`up` starts the members in the background and records them in a state directory, where the other commands find them
 (kvcluster/cluster/processes.py). With --json each prints a JSON document instead of a sentence. Exit code 1: it failed.
 """
 
@@ -25,7 +25,7 @@ from kvcluster.cluster import (
     BASE_PORT,
     OWN_FLAGS,
     ProcessCluster,
-    StateFolder,
+    StateDir,
     default_state_dir,
     end_cluster,
     is_alive,
@@ -42,9 +42,9 @@ END_S = 10.0
 
 clusters = typer.Typer()
 
-StateDir = Annotated[
+StateDirOption = Annotated[
     Path | None,
-    typer.Option(metavar="FOLDER", help="Folder for process ids and logs. Default: $XDG_STATE_HOME/kvcluster."),
+    typer.Option(metavar="DIR", help="Directory for process ids and logs. Default: $XDG_STATE_HOME/kvcluster."),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 Name = Annotated[str, typer.Argument(metavar="NAME", help="A member, such as m0.")]
@@ -70,7 +70,7 @@ def _for_cluster(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]
 
         _run(act)
 
-    def common(state_dir: StateDir = None, json: Json = False) -> None: ...
+    def common(state_dir: StateDirOption = None, json: Json = False) -> None: ...
 
     _, *own = signature(command, eval_str=True).parameters.values()
     parameters = [*own, *signature(common, eval_str=True).parameters.values()]
@@ -110,7 +110,7 @@ def up(
             help="Begin with the data of this backup, of etcd or of this store. Without --data-dir, `down` removes the copy.",
         ),
     ] = None,
-    state_dir: StateDir = None,
+    state_dir: StateDirOption = None,
     json: Json = False,
     timeout: Annotated[
         float, typer.Option(min=1, metavar="SECONDS", help="How long to wait for the cluster to be ready.")
@@ -164,7 +164,7 @@ def up(
 
 def _find_incomplete(state_dir: Path | None) -> ProcessCluster | None:
     """The running cluster, if some of its members have ended."""
-    alive = [is_alive(member.pid, member.started) for member in StateFolder(state_dir or default_state_dir()).members()]
+    alive = [is_alive(member.pid, member.started) for member in StateDir(state_dir or default_state_dir()).members()]
     return ProcessCluster.attach(state_dir) if any(alive) and not all(alive) else None
 
 
@@ -180,7 +180,7 @@ def _say_started(replaced: Mapping[str, bool]) -> str:
 @clusters.command()
 def status(
     watch: Annotated[bool, typer.Option("--watch", "-w", help="Keep the table up to date, until Ctrl-C.")] = False,
-    state_dir: StateDir = None,
+    state_dir: StateDirOption = None,
     json: Json = False,
 ) -> None:
     """Show the members and their problems. Exit code 1 if one is unhealthy.
@@ -218,7 +218,7 @@ def _to_shell(variables: Mapping[str, str]) -> str:
 def logs(
     name: Annotated[str, typer.Argument(metavar="NAME", help="A member; by default all.")] = "",
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines, until Ctrl-C.")] = False,
-    state_dir: StateDir = None,
+    state_dir: StateDirOption = None,
     json: Json = False,
 ) -> None:
     """Print the logs of the members."""
@@ -252,11 +252,11 @@ def _read_lines(path: str, offset: int) -> bytes:
 
 
 @clusters.command()
-def down(state_dir: StateDir = None, json: Json = False) -> None:
+def down(state_dir: StateDirOption = None, json: Json = False) -> None:
     """End the cluster, with all its members. Data in memory is lost."""
 
     async def command() -> int:
-        ended = await end_cluster(StateFolder(state_dir or default_state_dir()))
+        ended = await end_cluster(StateDir(state_dir or default_state_dir()))
         say(jsonlib.dumps({"ended": ended}) if json else f"ended {ended} member{'' if ended == 1 else 's'}")
         return 0
 

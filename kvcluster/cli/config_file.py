@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from kvcluster.cli.flags import FLAGS, IGNORED, OFF, REFUSED, canonical, is_experimental, parse_value
+from kvcluster.cli.flags import FLAGS, IGNORED, OFF, REJECTED, canonical, is_experimental, parse_value
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_text_file
 
@@ -24,7 +24,7 @@ _SECTIONS = {
     "client-transport-security": {
         **{key: key for key in _OF_BOTH},
         "crl-file": "client-crl-file",
-        "allowed-cn": "peer-cert-allowed-cn",  # clients have no flag for it; both are refused
+        "allowed-cn": "peer-cert-allowed-cn",  # clients have no flag for it; both are rejected
         "allowed-hostname": "client-cert-allowed-hostname",
     },
     "peer-transport-security": {
@@ -53,9 +53,9 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
     found: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
     ignored: list[str] = []
     for where, name, value in _settings(path, document):
-        if name in REFUSED:
+        if name in REJECTED:
             if _text(where, value) not in OFF:
-                raise ConfigError(f"{where}: {REFUSED[name]}")
+                raise ConfigError(f"{where}: {REJECTED[name]}")
         elif name in IGNORED:
             ignored.append(name)
         elif name in FLAGS and name != "config-file":

@@ -2,7 +2,7 @@
 
     FLAGS     supported    default and help text; the default determines the type. Most are fields of ServerConfig
     IGNORED   accepted     without effect; clients cannot notice it
-    REFUSED   an error     with the reason, because users who set such a flag rely on it; accepted if it turns something off
+    REJECTED   an error     with the reason, because users who set such a flag rely on it; accepted if it turns something off
 
 A flag on the command line wins over its environment variable (ETCD_NAME for --name), which wins over the default. With
 --config-file only the file counts, as in etcd. No library parser knows Go's syntax, and importing one would slow the start.
@@ -78,10 +78,10 @@ _IGNORED_VALUES = """
     proxy-write-timeout
 """
 IGNORED = (_IGNORED_SWITCHES + _IGNORED_VALUES).split()
-"""Flags without effect. Some have one in etcd only together with a flag in REFUSED."""
+"""Flags without effect. Some have one in etcd only together with a flag in REJECTED."""
 
 _DISCOVERY = "discovery services are not supported; name the members in --initial-cluster"
-REFUSED: dict[str, str] = {
+REJECTED: dict[str, str] = {
     "discovery": _DISCOVERY,
     "discovery-srv": _DISCOVERY,
     "discovery-token": _DISCOVERY,
@@ -95,7 +95,7 @@ REFUSED: dict[str, str] = {
     "enable-lease-checkpoint": "not supported: leases begin anew under a new leader",
     "enable-distributed-tracing": "not supported",
 }
-"""Flags that are refused, except with a value of OFF."""
+"""Flags that are rejected, except with a value of OFF."""
 
 OFF = ("", "off", "false")
 
@@ -112,7 +112,7 @@ def variable_of(name: str) -> str:
 def canonical(name: str) -> str:
     """The name of a flag without the prefix that it had before etcd 3.6."""
     short = name.removeprefix(EXPERIMENTAL)
-    return short if short in FLAGS or short in IGNORED or short in REFUSED else name
+    return short if short in FLAGS or short in IGNORED or short in REJECTED else name
 
 
 def is_experimental(name: str) -> bool:
@@ -145,10 +145,10 @@ def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tup
         elif name in IGNORED or text in OFF:
             ignored.append(name)
         else:
-            raise ConfigError(f"{where}: {REFUSED[name]}")
+            raise ConfigError(f"{where}: {REJECTED[name]}")
 
     given: list[tuple[str, str, str]] = []
-    for name in (*FLAGS, *IGNORED, *REFUSED):
+    for name in (*FLAGS, *IGNORED, *REJECTED):
         for full in (name, EXPERIMENTAL + name):
             if (text := environment.get(variable_of(full))) is not None:
                 given.append((variable_of(full), full, text))
@@ -173,7 +173,7 @@ def _split(argument: str) -> tuple[str, str, str]:
     name = canonical(full)
     if not flag.startswith("-") or not name:
         raise ConfigError(f'"{argument}" is not a flag; see kvcluster serve --help')
-    if name not in FLAGS and name not in IGNORED and name not in REFUSED:
+    if name not in FLAGS and name not in IGNORED and name not in REJECTED:
         raise ConfigError(f"unknown flag --{name}; see kvcluster serve --help")
     return full, equals, value
 
@@ -194,5 +194,5 @@ def help_text() -> str:
     lines += ["", "Accepted without effect:"]
     ignored = " ".join(f"--{name}" for name in IGNORED)
     lines += textwrap.wrap(ignored, 100, initial_indent="  ", subsequent_indent="  ", break_on_hyphens=False)
-    lines += ["", "Not supported:", *(f"  --{name}: {reason}" for name, reason in REFUSED.items())]
+    lines += ["", "Not supported:", *(f"  --{name}: {reason}" for name, reason in REJECTED.items())]
     return "\n".join(lines)

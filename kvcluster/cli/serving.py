@@ -1,4 +1,4 @@
-"""Implements `kvcluster serve`: runs one member until a signal comes or the other members refuse it."""
+"""Implements `kvcluster serve`: runs one member until a signal comes or the other members reject it."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from kvcluster.cli.running import UsageError, fail, run_command
 from kvcluster.configuration.config import ServerConfig, TlsFiles
 from kvcluster.configuration.settings import build, split_list
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.peer import PeerRefusedError
-from kvcluster.process.collector import Collector
+from kvcluster.peer import PeerRejectedError
+from kvcluster.process.gc_tuning import Collector
 from kvcluster.process.tasks import end_tasks
 from kvcluster.server import SERVER_VERSION, Server
 from kvcluster.terminal import say
@@ -59,7 +59,7 @@ def main_serve(arguments: Sequence[str]) -> int:
     # Programs that read JSON logs stop at a line that is none.
     announce = log.info if flags["log-format"] == "json" else partial(say, flush=True)
     return run_command(
-        lambda: _serve(config, compaction, announce), UsageError, KvClusterError, PeerRefusedError, OSError
+        lambda: _serve(config, compaction, announce), UsageError, KvClusterError, PeerRejectedError, OSError
     )
 
 
@@ -128,7 +128,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
         if server.failed is None:
             await asyncio.Event().wait()
         else:
-            await asyncio.shield(server.failed)  # another member refuses this one: raises its reason
+            await asyncio.shield(server.failed)  # another member rejects this one: raises its reason
         return 0
     finally:
         await end_tasks(tasks)

@@ -17,7 +17,7 @@ from kvcluster.cli.running import run_command
 from kvcluster.client import TlsConfig, connect
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.errors import KvClusterError
-from kvcluster.process.private_folder import open_private_file
+from kvcluster.process.private_dir import open_private_file
 from kvcluster.process.user_files import read_file
 from kvcluster.terminal import say
 
@@ -70,7 +70,7 @@ def save(
 @snapshots.command()
 def restore(
     file: File,
-    data_dir: Annotated[Path, typer.Option(help="Folder to create, for `kvcluster serve --data-dir`.")],
+    data_dir: Annotated[Path, typer.Option(help="Directory to create, for `kvcluster serve --data-dir`.")],
     name: Annotated[str, typer.Option(help="Name of the member.")] = "default",
     initial_cluster: Annotated[str, typer.Option(help="All members: NAME=PEER_URL, separated by commas.")] = "",
     initial_cluster_token: Annotated[str, typer.Option(help="Name of the cluster.")] = "etcd-cluster",

@@ -42,16 +42,16 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
         table.add_row(row.name, state, *(numbers if row.id else [""] * 4), row.url)
     wrong = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SAID]
     wrong += describe_alarms(rows)
-    return Group(table, *map(Text, wrong + (_describe(links) if links else []) + _describe_majority(rows)))
+    return Group(table, *map(Text, wrong + (_describe(links) if links else []) + _describe_quorum(rows)))
 
 
-def _describe_majority(rows: Sequence[MemberStatus]) -> list[str]:
-    """What does not work without a majority or a leader; empty if there are both."""
+def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
+    """What does not work without a quorum or a leader; empty if there are both."""
     voters = [row for row in rows if row.state != "learner"]
     answering, needed = sum(row.id != 0 for row in voters), len(voters) // 2 + 1
     if answering >= needed and any(row.leader for row in rows):
         return []
-    why = f"no majority: {answering} of {len(voters)} members answer, {needed} are needed"
+    why = f"no quorum: {answering} of {len(voters)} members answer, {needed} are needed"
     return [
         why if answering < needed else "no leader: the members are electing one, or cannot reach each other",
         "Meanwhile, writes, leases, locks and ordinary reads fail.",

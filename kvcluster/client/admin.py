@@ -139,7 +139,7 @@ class MaintenanceCalls(Caller):
         return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType.Name(alarm.alarm))) for alarm in found.alarms]
 
     async def arm(self, alarm: Alarm) -> None:
-        """Activates an alarm: with NOSPACE the cluster refuses writes, with CORRUPT also reads."""
+        """Activates an alarm: with NOSPACE the cluster rejects writes, with CORRUPT also reads."""
         await self._set_alarm(pb.AlarmRequest.ACTIVATE, alarm)
 
     async def disarm(self, alarm: Alarm) -> None:

@@ -4,7 +4,7 @@
                                                    '--- lost, broken, silent, close() -------------------->'
 
 All output of one turn of the event loop is written to the socket at once. If calls are in flight and the server has sent
-nothing for two beats of BEAT_S, it is pinged; after a third silent beat the connection is closed. (etcd refuses more than one
+nothing for two beats of BEAT_S, it is pinged; after a third silent beat the connection is closed. (etcd rejects more than one
 ping per 5 s, and pings without calls.)
 """
 

@@ -6,7 +6,7 @@
                '------------ LAGGING <-- the reader's queue is full: cancelled --'
                              (its queue is half empty: WAITING again)
 
-    any --close / refused / compacted--> OVER
+    any --close / rejected / compacted--> OVER
 
 As etcd promises, events come in order, complete, without repeats, and revisions are never split. This needs one number per
 watcher: `next_revision`, the revision after the last event delivered (or after that of a progress notification or, for a watch

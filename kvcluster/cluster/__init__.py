@@ -13,7 +13,7 @@ from kvcluster.cluster.signals import end_cluster
 from kvcluster.cluster.state import (
     ClusterError,
     MemberProcess,
-    StateFolder,
+    StateDir,
     default_state_dir,
     is_alive,
     start_of,
@@ -21,19 +21,19 @@ from kvcluster.cluster.state import (
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
+    from kvcluster.cluster.aio import AsyncCluster
     from kvcluster.cluster.compactor import Compactor, build_compactor, run_compactor
-    from kvcluster.cluster.in_loop import AsyncCluster
     from kvcluster.cluster.processes import BASE_PORT, OWN_FLAGS, ProcessCluster
     from kvcluster.cluster.status import MemberStatus, client_status, cluster_status, describe_alarms, describe_disks
-    from kvcluster.cluster.threaded import Cluster
+    from kvcluster.cluster.sync import Cluster
     from kvcluster.raft import Snapshot
 else:
     __getattr__ = lazy_getattr(
         __name__,
         compactor=["Compactor", "build_compactor", "run_compactor"],
-        in_loop=["AsyncCluster"],
+        aio=["AsyncCluster"],
         processes=["BASE_PORT", "OWN_FLAGS", "ProcessCluster"],
         snapshots=["Snapshot"],
         status=["MemberStatus", "client_status", "cluster_status", "describe_alarms", "describe_disks"],
-        threaded=["Cluster"],
+        sync=["Cluster"],
     )

@@ -1,8 +1,8 @@
-"""The data folder of a cluster: a folder for each member, and members.json, which says where the members listen.
+"""The data directory of a cluster: a directory for each member, and members.json, which says where the members listen.
 
     data/members.json   data/m0/   data/m1/   data/m2/
 
-`kvcluster snapshot restore` and `kvcluster serve` create folders of members without members.json, even in the data folder itself.
+`kvcluster snapshot restore` and `kvcluster serve` create directories of members without members.json, even in the data directory itself.
 These are found, too.
 """
 
@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from kvcluster.cluster.state import ClusterError, locked
 from kvcluster.configuration.config import MEMBER_FILE
-from kvcluster.process.private_folder import open_private_file
+from kvcluster.process.private_dir import open_private_file
 
 MEMBERS = "members.json"
 
@@ -25,7 +25,7 @@ MEMBERS = "members.json"
 class Seat(NamedTuple):
     """What a member keeps when it is started again or replaced.
 
-    peer_url: the one that it advertises. has_data: whether its folder had data. If it is empty now, the member has forgotten its
+    peer_url: the one that it advertises. has_data: whether its directory had data. If it is empty now, the member has forgotten its
     vote and its log.
     """
 
@@ -37,7 +37,7 @@ class Seat(NamedTuple):
 
 @contextmanager
 def hold(data_dir: Path) -> Iterator[None]:
-    """Prevents other programs from starting a cluster with this folder meanwhile; creates it if there is none. Raises
+    """Prevents other programs from starting a cluster with this directory meanwhile; creates it if there is none. Raises
     ClusterError."""
     data_dir.mkdir(parents=True, exist_ok=True)
     with ExitStack() as held:
@@ -68,24 +68,24 @@ def write_seats(data_dir: Path, seats: Sequence[Seat]) -> None:
 
 
 def find_members(data_dir: Path) -> dict[str, str]:
-    """The members that have a folder, by name, and the peer URLs that the others know."""
+    """The members that have a directory, by name, and the peer URLs that the others know."""
     from kvcluster.server import find_peer_url  # here, because few starts need it
 
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
-    return {name: url for name in names if (url := find_peer_url(folder_of(data_dir, name)))}
+    return {name: url for name in names if (url := find_peer_url(dir_of(data_dir, name)))}
 
 
-def folder_of(data_dir: Path, name: str) -> Path:
-    """Where a member keeps its data. If that is the data folder itself, the member is called m0."""
+def dir_of(data_dir: Path, name: str) -> Path:
+    """Where a member keeps its data. If that is the data directory itself, the member is called m0."""
     return data_dir if name == "m0" and (data_dir / MEMBER_FILE).exists() else data_dir / name
 
 
 def has_data(data_dir: Path, name: str) -> bool:
-    """Whether the member's folder contains anything. The member itself checks whether that is complete."""
-    folder = folder_of(data_dir, name)
-    return folder.exists() and any(folder.iterdir())
+    """Whether the member's directory contains anything. The member itself checks whether that is complete."""
+    directory = dir_of(data_dir, name)
+    return directory.exists() and any(directory.iterdir())
 
 
 def data_dir_of(member_dir: Path) -> Path:
-    """The data folder of the cluster whose first member keeps its data in `member_dir`."""
+    """The data directory of the cluster whose first member keeps its data in `member_dir`."""
     return member_dir if (member_dir / MEMBERS).exists() else member_dir.parent

@@ -54,7 +54,7 @@ class Faults(ABC, Generic[Id]):
     async def lose_leader(self) -> Id:
         """Cuts the leader off until the others have elected a new one. Returns the new leader.
 
-        Raises ValueError with fewer than three members: the others would have no majority.
+        Raises ValueError with fewer than three members: the others would have no quorum.
         """
         if len(self._names()) < 3:
             raise ValueError("a cluster needs three members to elect another leader")
@@ -107,7 +107,7 @@ class Faults(ABC, Generic[Id]):
     # -- the store ----------------------------------------------------------------------------------------------------
 
     async def fill_quota(self) -> None:
-        """Raises the alarm NOSPACE on the leader, as a full database does: writes are refused until `free_quota`."""
+        """Raises the alarm NOSPACE on the leader, as a full database does: writes are rejected until `free_quota`."""
         async with self._client() as client:
             await client.arm(Alarm((await client.status()).leader, "NOSPACE"))
 

@@ -12,20 +12,20 @@ from contextlib import asynccontextmanager
 
 from kvcluster.cluster.readiness import failure_of
 from kvcluster.cluster.signals import is_running, send
-from kvcluster.cluster.state import ClusterError, MemberProcess, StateFolder
+from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
-from kvcluster.process.private_folder import write_private_file
+from kvcluster.process.private_dir import write_private_file
 
 ANSWER_S = 10.0
 POLL_S = 0.01
 
 
-async def wait_applied(folder: StateFolder, proxy: MemberProcess) -> None:
+async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
     """Returns when the proxy has applied the wanted links. Raises ClusterError if it does not in time; PortTaken if it found a
     port in use."""
     try:
         async with asyncio.timeout(ANSWER_S):
-            while folder.wanted_links_file.exists():
+            while directory.wanted_links_file.exists():
                 if not is_running(proxy):
                     raise failure_of(proxy, "has ended")
                 await asyncio.sleep(POLL_S)
@@ -34,13 +34,13 @@ async def wait_applied(folder: StateFolder, proxy: MemberProcess) -> None:
 
 
 @asynccontextmanager
-async def changed_links(folder: StateFolder) -> AsyncIterator[Links]:
+async def changed_links(directory: StateDir) -> AsyncIterator[Links]:
     """Lets the caller change the links, and then waits until the proxy has applied them. Raises ClusterError without a proxy."""
-    proxy = folder.proxy()
+    proxy = directory.proxy()
     if proxy is None:
         raise ClusterError("links between members can only be changed in a cluster started with: kvcluster up --faults")
-    links = Links.from_json(folder.links_file.read_text())
+    links = Links.from_json(directory.links_file.read_text())
     yield links
-    write_private_file(folder.wanted_links_file, links.to_json())
+    write_private_file(directory.wanted_links_file, links.to_json())
     send(proxy, signal.SIGHUP)
-    await wait_applied(folder, proxy)
+    await wait_applied(directory, proxy)

@@ -23,7 +23,7 @@ from kvcluster.raft import MemoryStorage
 from kvcluster.rpc import RpcServices
 from kvcluster.security.tls import ServerTls
 from kvcluster.server import ClientListener, Driver
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.virtual_clock import VirtualClock
 
 ROUNDING_TICKS = 1e-6
 """Added before rounding down, because a clock that was moved to a tick may be slightly before it (floats)."""
@@ -85,7 +85,7 @@ class ClientPorts:
 class LeaseTime:
     """A Follower of the clock: the leases of a running member follow it, while raft uses the real time."""
 
-    def __init__(self, clock: SteerableClock, driver: Driver) -> None:
+    def __init__(self, clock: VirtualClock, driver: Driver) -> None:
         self._clock = clock
         self._driver = driver
         self._tick_s = driver.tick_s
@@ -149,7 +149,7 @@ class LocalMembers:
     def __init__(
         self,
         dice: Random,
-        clock: SteerableClock | None,
+        clock: VirtualClock | None,
         progress_interval_s: float,
         on_tick: Callable[[LocalMember], object],
     ) -> None:

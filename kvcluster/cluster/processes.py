@@ -1,14 +1,14 @@
 """Runs the members of a cluster as processes: ProcessCluster, which `kvcluster up` and its related commands use too.
 
-    start: check ports --> claim the state folder --> start members --> wait until they have a leader and all answer
-           any failure --> end the started members, release the folder, report the end of the failing member's log
-    stop:  SIGTERM --> GRACE_S --> SIGKILL --> empty the folder
+    start: check ports --> claim the state directory --> start members --> wait until they have a leader and all answer
+           any failure --> end the started members, release the directory, report the end of the failing member's log
+    stop:  SIGTERM --> GRACE_S --> SIGKILL --> empty the directory
 
-The state folder (state.py) belongs to one cluster at a time: while one of its processes runs, another `start` is refused. It
+The state directory (state.py) belongs to one cluster at a time: while one of its processes runs, another `start` is rejected. It
 says which members there are, so several programs can change one cluster: `ProcessCluster.attach` opens a running one.
 
-With a data folder, members come back with their data and identity, one by one or all together. Without one they keep their data
-in memory: a member that ends has lost its log and its vote, and the others refuse its old identity. `start_member` then replaces
+With a data directory, members come back with their data and identity, one by one or all together. Without one they keep their data
+in memory: a member that ends has lost its log and its vote, and the others reject its old identity. `start_member` then replaces
 it by a new member.
 """
 
@@ -26,15 +26,15 @@ from kvcluster.cluster.children import Children
 from kvcluster.cluster.data_dir import Seat, data_dir_of, hold
 from kvcluster.cluster.faults import Faults
 from kvcluster.cluster.links import changed_links, wait_applied
+from kvcluster.cluster.member_specs import OFFSETS, Seats
 from kvcluster.cluster.readiness import PortTaken, failure_of, until_following, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_seat, promote, remove_member_at
-from kvcluster.cluster.seats import OFFSETS, Seats
 from kvcluster.cluster.signals import POLL_S, end_processes, is_running, kill_processes, send
-from kvcluster.cluster.state import ClusterError, MemberProcess, StateFolder, default_state_dir, is_paused
+from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir, is_paused
 from kvcluster.cluster.status import ASK_S, MemberStatus, client_tls, cluster_status, etcdctl_environment
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
-from kvcluster.process.private_folder import write_private_file
+from kvcluster.process.private_dir import write_private_file
 
 BASE_PORT = 2379
 OWN_FLAGS = (
@@ -52,9 +52,9 @@ class ProcessCluster:
 
     base_port: of the first member, 0 = any free ports. state_dir: default `default_state_dir()`. data_dir: where the members keep
     their data, None: in memory. If it already contains the data of a cluster, or of members that `kvcluster snapshot restore` has
-    created, all of these are started, whatever members and base_port are. Those whose folders are empty now are replaced, and a
+    created, all of these are started, whatever members and base_port are. Those whose directories are empty now are replaced, and a
     minority that ends because of damaged files does not prevent the start. snapshot: a backup of etcd, or of this store, that the
-    members begin with; the data folder must be empty, and without one `stop` removes the data. serve_args: more flags for every
+    members begin with; the data directory must be empty, and without one `stop` removes the data. serve_args: more flags for every
     member (`kvcluster serve --help`). client_urls: for each member the URLs to serve clients on, instead of a port from
     `base_port`; port 0 is any free port, and the first URL is used to check the member. faults: sends the messages between
     members through a proxy, so that `faults` can also cut and delay them. Raises ConfigError for invalid values.
@@ -87,12 +87,12 @@ class ProcessCluster:
         if client_urls and len(client_urls) != members:
             raise ConfigError(f"client URLs of {len(client_urls)} members, but there are {members}")
         self._member_count = members
-        self._folder = StateFolder(Path(state_dir or default_state_dir()))
+        self._directory = StateDir(Path(state_dir or default_state_dir()))
         self._snapshot = None if snapshot is None else Path(snapshot)
         if snapshot is not None and data_dir is None:
-            data_dir = self._folder.restored_dir
+            data_dir = self._directory.restored_dir
         self._seats = Seats(
-            self._folder,
+            self._directory,
             Path(data_dir).absolute() if data_dir else None,
             host,
             _parse(serve_args),
@@ -103,8 +103,8 @@ class ProcessCluster:
         self._has_proxy = faults
         self._ready_s = ready_s
         self._is_ours = False
-        """Whether `stop` may end what runs in the folder."""
-        self.faults = ProcessFaults(self, self._folder)
+        """Whether `stop` may end what runs in the directory."""
+        self.faults = ProcessFaults(self, self._directory)
         if faults and self._seats.peer_scheme == "https":
             raise ConfigError("faults of links need connections between members without TLS")
 
@@ -112,11 +112,11 @@ class ProcessCluster:
     def attach(cls, state_dir: str | Path | None = None, *, ready_s: float = READY_S) -> ProcessCluster:
         """The cluster that another program started. Raises ClusterError if there is none."""
         cluster = cls(state_dir=state_dir, ready_s=ready_s)
-        first = cluster._folder.check_members()[0]
+        first = cluster._directory.check_members()[0]
         cluster._is_ours = True
-        cluster._has_proxy = cluster._folder.proxy() is not None
+        cluster._has_proxy = cluster._directory.proxy() is not None
         cluster._seats = Seats(
-            cluster._folder,
+            cluster._directory,
             data_dir_of(Path(first.flags["data-dir"])) if "data-dir" in first.flags else None,
             urlsplit(first.peer_url).hostname or "",
             {name: value for name, value in first.flags.items() if name not in OWN_FLAGS},
@@ -133,7 +133,7 @@ class ProcessCluster:
     @property
     def members(self) -> list[MemberProcess]:
         """The processes of all members, also of those that have ended. Empty before `start` and after `stop`."""
-        return self._folder.members() if self._is_ours else []
+        return self._directory.members() if self._is_ours else []
 
     def is_running(self, name: str) -> bool:
         """Whether the process of a member runs."""
@@ -147,7 +147,7 @@ class ProcessCluster:
     @property
     def peer_secret_file(self) -> Path:
         """The file that another member needs to join this cluster: kvcluster serve --peer-secret-file."""
-        return self._folder.secret_file
+        return self._directory.secret_file
 
     def member(self, name: str) -> MemberProcess:
         """The process of a member. Raises ClusterError for an unknown name."""
@@ -163,13 +163,13 @@ class ProcessCluster:
 
         ends_with_parent: the members end with this program, even if it is killed.
         """
-        left = self._folder.claim()
+        left = self._directory.claim()
         self._is_ours = True
         self._children.end_with_parent = ends_with_parent
         try:
             if left is not None:
                 await kill_processes([left])
-            self._folder.write_secret()
+            self._directory.write_secret()
             with nullcontext() if self.data_dir is None else hold(self.data_dir):
                 await self._try_start()
         except BaseException:
@@ -191,10 +191,10 @@ class ProcessCluster:
                 await self._end_all()
 
     async def stop(self) -> None:
-        """Ends all members, also those that were added later, and releases the folder. Safe to call twice."""
+        """Ends all members, also those that were added later, and releases the directory. Safe to call twice."""
         if self._is_ours:
             await self._end_all()
-            self._folder.clear()
+            self._directory.clear()
             self._is_ours = False
 
     @property
@@ -204,7 +204,7 @@ class ProcessCluster:
 
     async def _end_all(self) -> None:
         await end_processes(self.members)
-        proxy = self._folder.proxy()
+        proxy = self._directory.proxy()
         if proxy is not None:  # after the members: a leader hands the leadership over through it
             await kill_processes([proxy])
         self._children.forget_ended()
@@ -215,10 +215,10 @@ class ProcessCluster:
         if self._has_proxy:
             listening = dict(zip(listening, self._seats.free_peer_urls(len(seats)), strict=True))
             links = Links({seat.name: (seat.peer_url, listening[seat.name]) for seat in seats})
-            write_private_file(self._folder.wanted_links_file, links.to_json())
-            proxy = MemberProcess("proxy", 0, "", "", "", str(self._folder.path / "proxy.log"))
-            proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._folder.path))
-            self._folder.write([], proxy)
+            write_private_file(self._directory.wanted_links_file, links.to_json())
+            proxy = MemberProcess("proxy", 0, "", "", "", str(self._directory.path / "proxy.log"))
+            proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._directory.path))
+            self._directory.write([], proxy)
         cluster = ",".join(f"{seat.name}={seat.peer_url}" for seat in seats)
         planned = [self._seats.plan(seat, listening[seat.name], cluster, "new") for seat in seats]
         lost = self._seats.find_lost(seats)
@@ -226,7 +226,7 @@ class ProcessCluster:
             if member.name not in lost:
                 self._spawn(member)
         if self._has_proxy:
-            await wait_applied(self._folder, proxy)
+            await wait_applied(self._directory, proxy)
         await self._wait_started(can_miss_some=any(seat.has_data for seat in seats))
         for member in planned:
             if member.name in lost:
@@ -234,7 +234,7 @@ class ProcessCluster:
         self._seats.remember_members(self.members)
 
     async def _wait_started(self, *, can_miss_some: bool) -> None:
-        """Returns when the members are ready. can_miss_some: a majority is enough if the others have ended."""
+        """Returns when the members are ready. can_miss_some: a quorum is enough if the others have ended."""
         try:
             await wait_ready(self.members, self._ready_s, self.wait_ended)
         except PortTaken:
@@ -246,10 +246,10 @@ class ProcessCluster:
             await wait_ready(running, self._ready_s, self.wait_ended)
 
     def _spawn(self, member: MemberProcess) -> MemberProcess:
-        """Starts a member's process, and notes it in the state folder."""
+        """Starts a member's process, and notes it in the state directory."""
         flags = [f"--{name}={value}" for name, value in member.flags.items()]
         started = self._children.run(member, "kvcluster", "serve", *flags)
-        self._folder.save(started)
+        self._directory.save(started)
         return started
 
     # -- one member ---------------------------------------------------------------------------------------------------
@@ -374,14 +374,14 @@ class ProcessCluster:
 
     async def status(self) -> list[MemberStatus]:
         """The status of each member, as `kvcluster status` shows it."""
-        return await cluster_status(self._folder)
+        return await cluster_status(self._directory)
 
     def environment(self, name: str = "") -> dict[str, str]:
         """The variables with which etcdctl connects to all members, or to one."""
         return etcdctl_environment([self.member(name)] if name else self.members)
 
     async def wait_leader(self, *, other_than: str | None = None) -> str:
-        """Waits until a majority follows a leader, and returns its name. Raises ClusterError if there is none in time, and at
+        """Waits until a quorum follows a leader, and returns its name. Raises ClusterError if there is none in time, and at
         once if too few members run. other_than: a former leader that does not count."""
         try:
             async with asyncio.timeout(self._ready_s):
@@ -403,7 +403,7 @@ class ProcessCluster:
                             return row.name
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            raise ClusterError(f"no member leads a majority after {self._ready_s:g} s: see kvcluster status") from None
+            raise ClusterError(f"no member leads a quorum after {self._ready_s:g} s: see kvcluster status") from None
 
     async def move_leader(self, name: str = "") -> str:
         """Transfers the leadership to a member; by default to the one with the newest log. Returns its name."""
@@ -426,7 +426,7 @@ class ProcessCluster:
         await self.wait_leader()
         seat, listening = self._seats.one_more([member.name for member in self.members], has_proxy=self._has_proxy)
         if self._has_proxy:
-            async with changed_links(self._folder) as links:
+            async with changed_links(self._directory) as links:
                 links.routes[seat.name] = (seat.peer_url, listening)
         member = self._seats.plan(seat, listening, "", "existing")
         try:
@@ -466,16 +466,16 @@ class ProcessCluster:
                 await remove_member_at(client, member.peer_url)
         except TimeoutError:
             raise ClusterError(
-                f"member {member.name} was not removed within {self._ready_s:g} s; a majority must run"
+                f"member {member.name} was not removed within {self._ready_s:g} s; a quorum must run"
             ) from None
         await end_processes([each for each in self.members if each.name == member.name])
 
     async def _forget(self, name: str) -> None:
         """Removes a member that has ended from the files."""
-        self._folder.remove(name)
+        self._directory.remove(name)
         self._seats.remember_members(self.members)
         if self._has_proxy:
-            async with changed_links(self._folder) as links:
+            async with changed_links(self._directory) as links:
                 links.remove(name)
 
 
@@ -484,14 +484,14 @@ class ProcessFaults(Faults[str]):
 
     _cluster: ProcessCluster
 
-    def __init__(self, cluster: ProcessCluster, folder: StateFolder) -> None:
+    def __init__(self, cluster: ProcessCluster, directory: StateDir) -> None:
         super().__init__(cluster)
-        self._folder = folder
+        self._directory = directory
 
     @property
     def links(self) -> Links | None:
         """Which links between members are cut, slow or lossy. None if they cannot be changed."""
-        return None if self._folder.proxy() is None else Links.from_json(self._folder.links_file.read_text())
+        return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
 
     async def kill(self, member: str) -> None:
         """Ends a member with SIGKILL."""
@@ -512,7 +512,7 @@ class ProcessFaults(Faults[str]):
         return self._cluster.member(member).name
 
     def _changed_links(self) -> AbstractAsyncContextManager[Links]:
-        return changed_links(self._folder)
+        return changed_links(self._directory)
 
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[RemoteClient]:
@@ -542,7 +542,7 @@ def _check_running(member: MemberProcess) -> MemberProcess:
 def _parse(arguments: Sequence[str]) -> dict[str, str]:
     """Flags in Go's syntax (-name, --name=value, --name value, --switch), by name.
 
-    Paths of files become absolute, because a member may be started again from another folder.
+    Paths of files become absolute, because a member may be started again from another directory.
     """
     flags: dict[str, str] = {}
     name = ""

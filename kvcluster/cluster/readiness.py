@@ -65,7 +65,7 @@ async def wait_ready(
 
 async def _until_ready(member: MemberProcess, problems: dict[str, str]) -> None:
     """Returns when the member answers a linearizable read, so knows a leader: the check of `etcdctl endpoint health`. Learners
-    refuse such reads, and only have to know the leader.
+    reject such reads, and only have to know the leader.
 
     problems: gets the last error, by the member's name.
     """

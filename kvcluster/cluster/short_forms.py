@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvcluster.client import prefix_end
-from kvcluster.cluster.in_loop import AsyncCluster
+from kvcluster.cluster.aio import AsyncCluster
 
 
 async def put(cluster: AsyncCluster, key: str | bytes, value: str | bytes) -> int:

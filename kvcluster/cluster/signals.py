@@ -1,4 +1,4 @@
-"""Sends signals to the processes in a state folder, which need not be children of this program, and waits for their end."""
+"""Sends signals to the processes in a state directory, which need not be children of this program, and waits for their end."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import signal
 import time
 from collections.abc import Sequence
 
-from kvcluster.cluster.state import ClusterError, MemberProcess, StateFolder, is_alive
+from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, is_alive
 
 GRACE_S = 3.0
 KILLED_S = 3.0
@@ -58,15 +58,15 @@ async def _wait_ended(processes: Sequence[MemberProcess], limit_s: float) -> boo
     return True
 
 
-async def end_cluster(folder: StateFolder, grace_s: float = GRACE_S) -> int:
+async def end_cluster(directory: StateDir, grace_s: float = GRACE_S) -> int:
     """Ends the processes of a cluster that another program started. Returns how many members were still running.
 
     grace_s: time for an orderly end. Raises ClusterError if there is no cluster, or if a process cannot be ended.
     """
-    living = [member for member in folder.check_members() if is_running(member)]
-    proxy = folder.proxy()
+    living = [member for member in directory.check_members() if is_running(member)]
+    proxy = directory.proxy()
     await end_processes(living, grace_s)
     if proxy is not None:  # after the members: a leader hands the leadership over through it
         await kill_processes([proxy])
-    folder.clear()
+    directory.clear()
     return len(living)

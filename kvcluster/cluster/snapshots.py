@@ -9,7 +9,7 @@ from kvcluster.cluster.local_members import LocalMembers
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError
 from kvcluster.member import convert_backup
-from kvcluster.process.collector import Collector
+from kvcluster.process.gc_tuning import Collector
 from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 
 MAX_FROZEN_BYTES = 64 << 20
@@ -85,6 +85,6 @@ class Snapshots:
         assert self._first is not None, "the cluster is not started"
         await self.restore(self._first)
 
-    async def mark_first(self) -> None:
+    async def set_baseline(self) -> None:
         """Makes the current state the one that `reset` restores."""
         self._first = await self.create()

@@ -1,8 +1,8 @@
-"""The state folder of a cluster that runs in the background: cluster.json (its processes), peer-secret, links.json, and the logs.
+"""The state directory of a cluster that runs in the background: cluster.json (its processes), peer-secret, links.json, and the logs.
 
     free --claim--> starting (contains the starting program's pid) --write--> running (contains the members) --clear--> free
 
-The folder belongs to one cluster at a time: cluster.json is created exclusively, and `claim` fails while a process named in it
+The directory belongs to one cluster at a time: cluster.json is created exclusively, and `claim` fails while a process named in it
 runs. A process is identified by its pid AND its start time, because another program may get the same pid later. Commands that run
 at the same time change cluster.json one after the other (`locked`).
 """
@@ -20,11 +20,11 @@ from typing import Any, NamedTuple
 
 from kvcluster.errors import KvClusterError
 from kvcluster.process.file_locks import HAS_FLOCK, flock
-from kvcluster.process.private_folder import drafts_of, keep_private, write_private_file
+from kvcluster.process.private_dir import drafts_of, keep_private, write_private_file
 
 SECRET_BYTES = 32
 LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log", "proxy.log", "apiserver.log")
-"""Patterns of the logs that clusters write. The folder may contain logs of other programs."""
+"""Patterns of the logs that clusters write. The directory may contain logs of other programs."""
 
 
 class ClusterError(KvClusterError):
@@ -52,8 +52,8 @@ def default_state_dir() -> Path:
     return (Path(home) if home else Path.home() / ".local" / "state") / "kvcluster"
 
 
-class StateFolder:
-    """The folder of one cluster. up, down: the commands that start and end such a cluster, for error messages."""
+class StateDir:
+    """The directory of one cluster. up, down: the commands that start and end such a cluster, for error messages."""
 
     def __init__(self, path: Path, up: str = "kvcluster up", down: str = "kvcluster down") -> None:
         self.path = path
@@ -64,13 +64,13 @@ class StateFolder:
         self.secret_file = path / "peer-secret"
         """The secret that members authenticate to each other with; only this user can read the file."""
         self.restored_dir = path / "restored"
-        """The data of members that were started from a snapshot without a data folder."""
+        """The data of members that were started from a snapshot without a data directory."""
         self.links_file = path / "links.json"
         self.wanted_links_file = path / "links.wanted.json"
         """The faults of the links between members, and those that the proxy has to apply next (links.py)."""
 
     def claim(self) -> MemberProcess | None:
-        """Claims the folder for a new cluster. Raises ClusterError while another cluster runs in it.
+        """Claims the directory for a new cluster. Raises ClusterError while another cluster runs in it.
 
         Returns the proxy of a cluster whose members have all ended, if it still runs. The caller ends it.
         """
@@ -80,7 +80,7 @@ class StateFolder:
             with self.locked():
                 return self._claim_file()
         except OSError as cause:
-            raise ClusterError(f"state folder {self.path}: {cause.strerror}") from cause
+            raise ClusterError(f"state directory {self.path}: {cause.strerror}") from cause
 
     def _claim_file(self) -> MemberProcess | None:
         left: MemberProcess | None = None
@@ -107,7 +107,7 @@ class StateFolder:
                 if starter and starter != os.getpid() and is_alive(starter, started):
                     raise ClusterError(f"a cluster is being started by pid {starter}") from None
                 self._file.unlink(missing_ok=True)  # left over from a cluster that has ended
-        raise ClusterError(f"state folder {self.path}: another command is using it")
+        raise ClusterError(f"state directory {self.path}: another command is using it")
 
     def _check_unused(self) -> None:
         """Raises ClusterError if the directory has a file that a cluster would replace or remove, and that no cluster wrote."""
@@ -178,7 +178,7 @@ class StateFolder:
         write_private_file(self.secret_file, os.urandom(SECRET_BYTES))
 
     def clear(self) -> None:
-        """Removes the files of the cluster, and the folder if it is then empty."""
+        """Removes the files of the cluster, and the directory if it is then empty."""
         logs = [path for pattern in LOGS for path in self.path.glob(pattern)]
         files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
         drafts = [draft for file in files for draft in drafts_of(file)]
@@ -188,15 +188,15 @@ class StateFolder:
         try:
             self.path.rmdir()
         except OSError:
-            pass  # there are other files in the folder, or it does not exist
+            pass  # there are other files in the directory, or it does not exist
 
 
 @contextmanager
-def locked(folder: Path, *, waits: bool = True) -> Iterator[None]:
-    """Holds the lock of a folder. waits: False raises BlockingIOError if another program holds it."""
+def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
+    """Holds the lock of a directory. waits: False raises BlockingIOError if another program holds it."""
     if not HAS_FLOCK:
         raise ClusterError("a cluster of processes needs a Unix system; use `Cluster` or `kvcluster serve`")
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         flock(descriptor, waits=waits)
         yield

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from kvcluster.client import Client, TlsConfig, UnaryCalls, connect
 from kvcluster.cluster.signals import is_running
-from kvcluster.cluster.state import MemberProcess, StateFolder, is_paused
+from kvcluster.cluster.state import MemberProcess, StateDir, is_paused
 from kvcluster.errors import KvClusterError
 
 ASK_S = 2.0
@@ -62,9 +62,9 @@ def describe_disks(rows: Sequence[MemberStatus]) -> list[str]:
     ]
 
 
-async def cluster_status(folder: StateFolder) -> list[MemberStatus]:
+async def cluster_status(directory: StateDir) -> list[MemberStatus]:
     """Asks each member for its status. Raises ClusterError if there is no cluster."""
-    return with_lags(await asyncio.gather(*(_ask(member) for member in folder.check_members())))
+    return with_lags(await asyncio.gather(*(_ask(member) for member in directory.check_members())))
 
 
 def with_lags(answers: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:

@@ -1,6 +1,6 @@
 """What a function can be called with: its arguments with their types, and errors that name the right one.
 
-    class LocalCluster(FrontEnd[AsyncLocalCluster]):
+    class LocalCluster(SyncFacade[AsyncLocalCluster]):
         @with_arguments_of(AsyncLocalCluster)
         def __init__(self, **options: Any) -> None: ...
 

@@ -1,6 +1,6 @@
 """Configuration of a server: etcd's flags as fields, validated before anything starts. To add a flag, add a field.
 
-An etcd flag that this server cannot honour is refused with an error. A flag is ignored only if clients cannot notice it
+An etcd flag that this server cannot honour is rejected with an error. A flag is ignored only if clients cannot notice it
 (cli/flags.py lists both kinds).
 """
 
@@ -120,7 +120,7 @@ class ServerConfig:
 
     name: Annotated[str, Flag("Name of this member, as in --initial-cluster.")] = "default"
     data_dir: Annotated[
-        str, Flag("Folder for the data, which then outlives the member. Default: the data is only in memory.")
+        str, Flag("Directory for the data, which then outlives the member. Default: the data is only in memory.")
     ] = ""
     unsafe_no_fsync: Annotated[
         bool, Flag("Do not wait for the disk: faster, but a crash of the system may lose the data in --data-dir.")
@@ -141,17 +141,17 @@ class ServerConfig:
     initial_cluster: Annotated[
         str, Flag("All members: NAME=PEER_URL, separated by commas. Default: only this member.")
     ] = ""
-    initial_cluster_token: Annotated[str, Flag("Name of the cluster. Members with another are refused.")] = (
+    initial_cluster_token: Annotated[str, Flag("Name of the cluster. Members with another are rejected.")] = (
         "etcd-cluster"
     )
     initial_cluster_state: Annotated[str, Flag("new, or existing to join a cluster that has added this member.")] = (
         "new"
     )
     force_new_cluster: Annotated[
-        bool, Flag("Remove all other members: for a cluster that has lost its majority for good.")
+        bool, Flag("Remove all other members: for a cluster that has lost its quorum for good.")
     ] = False
     strict_reconfig_check: Annotated[
-        bool, Flag("Refuse changes of members that leave no majority of connected ones.")
+        bool, Flag("Reject changes of members that leave no quorum of connected ones.")
     ] = True
     max_learners: Annotated[int, Flag("Most learners at a time.")] = 1
     heartbeat_interval: Annotated[int, Flag("Milliseconds between heartbeats of the leader.")] = 100
@@ -160,7 +160,7 @@ class ServerConfig:
     max_request_bytes: Annotated[int, Flag("Largest request that is accepted, in bytes.")] = 1536 * 1024
     max_txn_ops: Annotated[int, Flag("Most operations in one transaction.")] = 128
     quota_backend_bytes: Annotated[
-        int, Flag("Size of the store in bytes at which writes are refused; 0 means 2 GiB, negative no limit.")
+        int, Flag("Size of the store in bytes at which writes are rejected; 0 means 2 GiB, negative no limit.")
     ] = 0
     watch_progress_notify_interval_s: Annotated[
         float,
@@ -178,7 +178,7 @@ class ServerConfig:
     client_tls: TlsFiles = TlsFiles()
     peer_tls: TlsFiles = TlsFiles(prefix="peer-")
     peer_secret_file: Annotated[
-        str, Flag("A file of at least 32 random bytes, mode 0600; members without the same bytes are refused.")
+        str, Flag("A file of at least 32 random bytes, mode 0600; members without the same bytes are rejected.")
     ] = ""
     listen_metrics_urls: Annotated[
         tuple[str, ...], Flag("Further URLs, which serve only health checks and metrics.", LIST)

@@ -35,6 +35,7 @@ from kvcluster.apply import (
 from kvcluster.member import membership
 from kvcluster.member.backup import Backup
 from kvcluster.member.config import MemberConfig, MemberRecord, member_id
+from kvcluster.member.force_new_cluster import remove_other_members
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
     LeaseAnswer,
@@ -45,4 +46,3 @@ from kvcluster.member.peer_messages import (
 )
 from kvcluster.member.proposals import HEAD_BYTES
 from kvcluster.member.restore import convert_backup, describe_backup, export_snapshot
-from kvcluster.member.sole_member import remove_other_members

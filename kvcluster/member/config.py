@@ -54,9 +54,9 @@ class MemberConfig:
     request_timeout_ticks: int = 70
     # A read index or lease request to the leader is repeated after this time without an answer (etcd: 500 ms).
     read_retry_ticks: int = 5
-    # etcd's --max-request-bytes; larger requests are refused.
+    # etcd's --max-request-bytes; larger requests are rejected.
     max_request_bytes: int = 1536 * 1024
-    # Limit of requests that are waiting; further ones are refused with "too many requests".
+    # Limit of requests that are waiting; further ones are rejected with "too many requests".
     max_pending_requests: int = 100_000
     # Logs on disk: a snapshot is made after this many entries if they are twice as large as the last snapshot, so that the cost
     # stays in proportion.

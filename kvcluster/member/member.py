@@ -11,7 +11,7 @@ the same order give the same outputs. Its driver (server/driver.py, embedded.py,
     while member.background(): pass                            # late watchers, compaction; in small steps
 
 Results come through `done` functions, each called exactly once: from `advance` (applied), `tick` (timed out) or `stop`, or at
-once (refused; on the leader also lease requests). So code that repeats a request in `done` must use a loop, not recursion. It may
+once (rejected; on the leader also lease requests). So code that repeats a request in `done` must use a loop, not recursion. It may
 propose, read and subscribe.
 
 A `done` that raises has a bug, which must not affect other requests. `on_bug` gets the exception, and the `done` is called once
@@ -58,7 +58,7 @@ from kvcluster.member.header import HeaderCache
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.member.leadership import Leadership
 from kvcluster.member.lease_revoker import LeaseRevoker
-from kvcluster.member.log_keeper import LogKeeper
+from kvcluster.member.log_compactor import LogKeeper
 from kvcluster.member.peer_messages import LeaseAnswer, LeaseRequest, PeerMessage
 from kvcluster.member.proposals import HEAD_BYTES, Done, Proposals, check_proposals
 from kvcluster.member.reads import Done as ReadDone
@@ -124,7 +124,7 @@ class Member:
         self.on_bug: Callable[[Exception], object] = _raise
         """Gets the exceptions of `done` functions and chores, and of a snapshot from the leader that cannot be read."""
         self.has_disk_space = True
-        """Set by the driver. False: new writes of clients must be refused."""
+        """Set by the driver. False: new writes of clients must be rejected."""
         self.disk_problem = ""
         """Set by the driver. Why nothing can be written to the log at present; "" if writing works."""
         self.now_tick = 0
@@ -167,7 +167,7 @@ class Member:
         self._lost_leader = NO_MEMBER
         """The leader that cannot be reached: what is sent to it now would be lost."""
         self._is_publishing = False
-        self._refused_tick = -1
+        self._rejected_tick = -1
         self._change_tick = 0
         self._compaction_waiters: list[Done] = []
         self._stopped: EtcdError | None = None
@@ -236,17 +236,17 @@ class Member:
         """Proposes a change. payload: the client's request bytes. parsed: the decoded message, if available. who: the user, if
         authentication is enabled.
 
-        Requests refused at once (stopped, too large, too many) are also answered through `done`.
+        Requests rejected at once (stopped, too large, too many) are also answered through `done`.
         """
-        refusal: EtcdError | None = None
+        rejection: EtcdError | None = None
         if self._stopped is not None:
-            refusal = self._stopped
+            rejection = self._stopped
         elif len(payload) > self.config.max_request_bytes:
-            refusal = RequestTooLargeError()
+            rejection = RequestTooLargeError()
         elif len(self._proposals.waiting) >= self.config.max_pending_requests:
-            refusal = TooManyRequestsError()
-        if refusal is not None:
-            done(Applied(self.store.revision, b"", refusal))
+            rejection = TooManyRequestsError()
+        if rejection is not None:
+            done(Applied(self.store.revision, b"", rejection))
         else:
             if who is not None:
                 op += ops.AUTHORIZED
@@ -399,7 +399,7 @@ class Member:
 
     def has_ready(self) -> bool:
         proposals = self._proposals
-        can_propose = bool(proposals.queued) and self._refused_tick != self.now_tick
+        can_propose = bool(proposals.queued) and self._rejected_tick != self.now_tick
         can_propose = can_propose or (bool(proposals.queued_changes) and self.now_tick >= self._change_tick)
         can_propose = can_propose and self.leader != self._lost_leader
         can_ask = self.leader != NO_MEMBER and (can_propose or self._reads.wants_to_ask)
@@ -419,7 +419,7 @@ class Member:
                     # Too much is uncommitted. It is tried again with the next input, or at the next tick; trying at once would
                     # keep the driver busy for ever. In the end it times out.
                     self._proposals.queued = taken
-                    self._refused_tick = self.now_tick
+                    self._rejected_tick = self.now_tick
             if self._proposals.queued_changes and self.now_tick >= self._change_tick and can_propose:
                 self._propose_change()
             if self._reads.wants_to_ask and node.read_index(self._reads.next_context()):
@@ -452,11 +452,11 @@ class Member:
             self.applied_index, self.applied_term = ready.snapshot.index, ready.snapshot.term
             self.log.restored(ready.snapshot)
             self._notify_membership()
-        dones, answers = self._apply(ready.committed) if ready.committed else ([], [])
+        dones, responses = self._apply(ready.committed) if ready.committed else ([], [])
         self._observe_leadership()
         for state in ready.read_states:
             self._reads.answer(state.context, state.index)
-        for done, applied in zip(dones, answers, strict=True):
+        for done, applied in zip(dones, responses, strict=True):
             try:  # not `_answer`, which would cost a call for every request
                 done(applied)
             except Exception as error:
@@ -589,7 +589,7 @@ class Member:
         """Applies entries in order. Returns the `done` functions and results of those that this member proposed. These are two
         lists, not one of pairs, because the garbage collector would visit every pair."""
         dones: list[Done] = []
-        answers: list[Applied] = []
+        responses: list[Applied] = []
         applier = self.applier
         proposals = self._proposals
         forwarded = self._forwarded
@@ -604,7 +604,7 @@ class Member:
                 applier.apply(data[0], data[HEAD_BYTES:], forwarded.pop(data, None) if forwarded else None)
             else:
                 done, parsed, _ = waiter
-                answers.append(applier.apply(data[0], b"" if parsed is not None else data[HEAD_BYTES:], parsed))
+                responses.append(applier.apply(data[0], b"" if parsed is not None else data[HEAD_BYTES:], parsed))
                 dones.append(done)
         self.hub.flush()
         self.applied_term, self.applied_index = entries[-1][:2]
@@ -615,7 +615,7 @@ class Member:
                 self._replay_end = 0
                 self.auth.tokens.clear()  # they may have expired long ago
         self.log.applied(self.applied_index, len(entries), size)
-        return dones, answers
+        return dones, responses
 
     def check_invariants(self) -> None:
         """For tests: raises AssertionError if an invariant is broken. Visits everything."""

@@ -40,7 +40,7 @@ def add(
 ) -> MembershipChange:
     """names: names of the members that have started, by id. The new member is not among them.
 
-    A majority of the voters and the new member must be connected without it, also if it begins as a learner (etcd 3.6.14). Only a
+    A quorum of the voters and the new member must be connected without it, also if it begins as a learner (etcd 3.6.14). Only a
     single member may always add another one.
     """
     if id in membership.seats or id in membership.removed:
@@ -52,7 +52,7 @@ def add(
     else:
         _check_started(membership.voters, names, added=1)
     voters = membership.voters
-    if len(voters) > 1 and sum(map(is_healthy, voters)) < _majority(len(voters) + 1):
+    if len(voters) > 1 and sum(map(is_healthy, voters)) < _quorum(len(voters) + 1):
         raise UnhealthyClusterError
     return membership.with_seat(id, Seat(urls, is_learner))
 
@@ -68,7 +68,7 @@ def remove(
         _check_started(left, names)
         if id == own_id or is_up(id):  # a disconnected member does not count towards the working quorum
             active = sum(voter == own_id or is_healthy(voter) for voter in membership.voters)
-            if active - 1 < _majority(len(membership.voters) - 1):
+            if active - 1 < _quorum(len(membership.voters) - 1):
                 raise UnhealthyClusterError
     return membership.without(id)
 
@@ -90,7 +90,7 @@ def promote(membership: Membership, names: dict[int, str], id: int, is_in_sync: 
     return membership.with_seat(id, seat._replace(is_learner=False))
 
 
-def _majority(size: int) -> int:
+def _quorum(size: int) -> int:
     return size // 2 + 1
 
 
@@ -108,7 +108,7 @@ def _check_urls_free(membership: Membership, id: int, urls: tuple[str, ...]) -> 
 
 
 def _check_started(voters: list[int], names: dict[int, str], added: int = 0) -> None:
-    """Checks that a majority of the new configuration has started (etcd: --strict-reconfig-check).
+    """Checks that a quorum of the new configuration has started (etcd: --strict-reconfig-check).
 
     A cluster of one may always grow to two; otherwise it could never reach three.
     """
@@ -116,5 +116,5 @@ def _check_started(voters: list[int], names: dict[int, str], added: int = 0) -> 
     size = len(voters) + added
     if added and (started, size) == (1, 2):
         return
-    if started < _majority(size):
+    if started < _quorum(size):
         raise NotEnoughStartedMembersError

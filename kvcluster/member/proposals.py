@@ -5,7 +5,7 @@
 
 The data of an entry is: op (1 byte), run (8 bytes: this member in this incarnation), number (8 bytes), the client's request. The
 first three, its head, identify the request that `find` returns. A request that timed out may still be committed, which is why its
-error is a timeout and not a refusal (etcd: "request timed out").
+error is a timeout and not a rejection (etcd: "request timed out").
 """
 
 from __future__ import annotations

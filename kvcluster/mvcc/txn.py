@@ -5,7 +5,7 @@
 
 Changes are made in the store's index at once, so later reads of the same transaction see them; the events serve as undo log. The
 store's revision and history change only with `commit`. Nothing else reads in between, because everything is synchronous; the
-store refuses other writes while a transaction is open.
+store rejects other writes while a transaction is open.
 
 Events are in the order of the calls (etcd's "sub" revision). The caller validates the client's request before the first change
 (duplicate keys, leases, ignore_value).

@@ -7,7 +7,7 @@ from kvcluster.member import PeerMessage
 from kvcluster.peer.handshake import ask_membership
 from kvcluster.peer.memory import MemoryNetwork
 from kvcluster.peer.secret import PeerSecret, read_secret
-from kvcluster.peer.tcp import PeerLimits, PeerRefusedError, TcpPeerTransport
+from kvcluster.peer.tcp import PeerLimits, PeerRejectedError, TcpPeerTransport
 
 
 class PeerTransport(Protocol):

@@ -26,13 +26,13 @@ async def ask_membership(
     async with asyncio.timeout(HANDSHAKE_S):
         reader, writer = await asyncio.open_connection(*address, ssl=client_context)
         try:
-            answer, text = await introduce(reader, writer, encode_join(), secret)
+            response, text = await introduce(reader, writer, encode_join(), secret)
         except asyncio.IncompleteReadError as error:
             raise ValueError("the connection ended before the answer") from error
         finally:
             writer.close()
-    if not answer.is_welcome:
-        raise ValueError(SECRET_IS_MISSING if answer.is_challenge else text.decode("utf-8", "replace"))
+    if not response.is_welcome:
+        raise ValueError(SECRET_IS_MISSING if response.is_challenge else text.decode("utf-8", "replace"))
     return text
 
 
@@ -42,22 +42,22 @@ async def introduce(
     """The connecting side's part of the handshake. Returns the answer and its text. Raises UnprovenError (a ValueError) without a
     valid proof, ValueError, IncompleteReadError."""
     writer.write(hello)
-    answer, _, text = await _read_answer(reader)
+    response, _, text = await _read_answer(reader)
     if secret is None:
-        return answer, text
-    if not answer.is_challenge:
+        return response, text
+    if not response.is_challenge:
         raise UnprovenError("it does not use the secret of --peer-secret-file; start all members with the same file")
     challenge, nonce = text, os.urandom(NONCE_BYTES)
     writer.write(nonce + secret.prove(DIALER, hello, challenge, nonce))
-    answer, head, text = await _read_answer(reader)
+    response, head, text = await _read_answer(reader)
     proof = await reader.readexactly(PROOF_BYTES)
     if not secret.is_proof(proof, ACCEPTOR, hello, challenge, nonce, head + text):
         raise UnprovenError(text.decode("utf-8", "replace"))
-    return answer, text
+    return response, text
 
 
 async def _read_answer(reader: asyncio.StreamReader) -> tuple[HelloAnswer, bytes, bytes]:
     """Returns (the answer, its fixed part as received, its text)."""
     head = await reader.readexactly(ANSWER_BYTES)
-    answer = decode_answer(head)
-    return answer, head, await reader.readexactly(answer.text_bytes)
+    response = decode_answer(head)
+    return response, head, await reader.readexactly(response.text_bytes)

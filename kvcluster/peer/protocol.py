@@ -6,18 +6,18 @@
     acceptor → CHALLENGE  its nonce                       ┐ only if the acceptor has a secret (secret.py)
     dialer   → PROOF      its nonce, HMAC(DIALER, …)      ┘
     acceptor → WELCOME    its own incarnation, and its protocol versions; for a JOIN the membership as JSON instead
-               or REFUSAL with a text, then closes        + HMAC(ACCEPTOR, …, this answer), if there was a challenge
+               or REJECTION with a text, then closes        + HMAC(ACCEPTOR, …, this answer), if there was a challenge
     dialer   → messages   after a MEET, the first one contains its addresses as JSON
                or PINGs   empty messages
     acceptor → PONG       one byte for each PING
 
 With a secret, neither side trusts anything before the other's proof: the acceptor only checks the length and magic of a HELLO,
-and the dialer accepts no WELCOME or REFUSAL without a proof. The acceptor sends its proof only for a HELLO with its own cluster
+and the dialer accepts no WELCOME or REJECTION without a proof. The acceptor sends its proof only for a HELLO with its own cluster
 and id, so nobody can impersonate it by passing a HELLO on to another member.
 
 Messages go one way, except for PONGs; the other direction has its own connection. The incarnation is a random number chosen at
 each start of a member that keeps its log in memory. If a member returns with another incarnation, it has lost its vote and log.
-Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides refuse the
+Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides reject the
 connection.
 
 The dialer speaks the newest protocol version that both sides know, and sends nothing if there is none. A WELCOME without versions
@@ -50,7 +50,7 @@ FIRST_OPTIONAL_KIND = 0x80
 
 _HELLO = struct.Struct(">8sQQQQ")
 _ANSWER = struct.Struct(">8sBQH")
-_REFUSAL, _WELCOME, _NOT_NOW, _CHALLENGE = range(4)
+_REJECTION, _WELCOME, _NOT_NOW, _CHALLENGE = range(4)
 
 HELLO_BYTES = _HELLO.size
 ANSWER_BYTES = _ANSWER.size
@@ -149,9 +149,9 @@ def negotiate_version(own: Versions, welcome_text: bytes) -> int:
     return version
 
 
-def encode_refusal(incarnation: int, text: str, *, is_final: bool = True) -> bytes:
+def encode_rejection(incarnation: int, text: str, *, is_final: bool = True) -> bytes:
     said = text.encode()[:65_535]
-    return _ANSWER.pack(MAGIC, _REFUSAL if is_final else _NOT_NOW, incarnation, len(said)) + said
+    return _ANSWER.pack(MAGIC, _REJECTION if is_final else _NOT_NOW, incarnation, len(said)) + said
 
 
 def encode_challenge(nonce: bytes) -> bytes:
@@ -161,9 +161,9 @@ def encode_challenge(nonce: bytes) -> bytes:
 def decode_answer(data: bytes) -> HelloAnswer:
     """Raises ValueError for bytes that are not an answer of a member."""
     magic, kind, incarnation, text_bytes = _ANSWER.unpack(data)
-    if magic != MAGIC or kind not in (_REFUSAL, _WELCOME, _NOT_NOW, _CHALLENGE):
+    if magic != MAGIC or kind not in (_REJECTION, _WELCOME, _NOT_NOW, _CHALLENGE):
         raise ValueError("the other side is not a member of a kvcluster cluster")
-    return HelloAnswer(kind == _WELCOME, kind == _REFUSAL, kind == _CHALLENGE, incarnation, text_bytes)
+    return HelloAnswer(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, text_bytes)
 
 
 class KnownIncarnations:
@@ -178,7 +178,7 @@ class KnownIncarnations:
 
 
 def lost_memory_text(member_id: int) -> str:
-    """Why a member with another incarnation is refused."""
+    """Why a member with another incarnation is rejected."""
     return (
         f"member {member_id:x} has restarted without its data: a memory-only member that restarts has forgotten its "
         "vote and its log, so it may not rejoin the cluster under its old identity"

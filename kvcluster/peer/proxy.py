@@ -1,10 +1,10 @@
 """Passes messages between members that run as processes, and delays or loses them on request.
 
-    python -m kvcluster.peer.proxy FOLDER
+    python -m kvcluster.peer.proxy DIR
 
     a member ──▶ the URL that another one advertises: the proxy ──▶ the URL that the other one listens on
 
-FOLDER/links.wanted.json has the settings (links.py). After changing it, send SIGHUP: the proxy renames it to links.json once
+DIR/links.wanted.json has the settings (links.py). After changing it, send SIGHUP: the proxy renames it to links.json once
 the settings apply. It learns from the handshake (protocol.py) which member connects, so members must use a secret and no TLS.
 
 A cut link loses all messages, but stays connected, as when a cable is pulled; new connections are closed.
@@ -32,9 +32,9 @@ CHUNK_BYTES = 64 * 1024
 class Proxy:
     """Serves one port for each member."""
 
-    def __init__(self, folder: Path) -> None:
-        self._wanted = folder / "links.wanted.json"
-        self._applied = folder / "links.json"
+    def __init__(self, directory: Path) -> None:
+        self._wanted = directory / "links.wanted.json"
+        self._applied = directory / "links.json"
         self._links = Links()
         self._names: dict[int, str] = {}
         """Names of the members by id, learned from the connections to their ports."""
@@ -105,8 +105,8 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
         await writer.drain()
 
 
-async def main(folder: Path) -> None:
-    proxy = Proxy(folder)
+async def main(directory: Path) -> None:
+    proxy = Proxy(directory)
     changed = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, changed.set)
     while True:

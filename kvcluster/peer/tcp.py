@@ -6,7 +6,7 @@ raft cannot recognize a duplicate of a forwarded proposal. Incoming connections 
 
     link      trying ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──a pause, or that member connects──▶ trying
                 ├──no connection──▶ down; the pause doubles up to `max_retry_s`
-                ├──REFUSAL──▶ ended: `failed` is called with PeerRefusedError. If the cluster has a secret and the refusal has
+                ├──REJECTION──▶ ended: `failed` is called with PeerRejectedError. If the cluster has a secret and the rejection has
                 │             no proof, see `doubt`
                 └──not known there──▶ down; the next attempt sends a MEET. That member was away when this one was added, and may
                                       learn of it only from this one, if it leads (etcd: rafthttp's remotes)
@@ -50,7 +50,7 @@ from kvcluster.peer.protocol import (
     encode_challenge,
     encode_hello,
     encode_join,
-    encode_refusal,
+    encode_rejection,
     encode_versions,
     encode_welcome,
     lost_memory_text,
@@ -59,7 +59,7 @@ from kvcluster.peer.protocol import (
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.process.listening import BACKLOG
 from kvcluster.timing.clock import back_off_s
-from kvcluster.timing.durations import NETWORK_LIMITS_S, Durations
+from kvcluster.timing.histogram import NETWORK_LIMITS_S, Durations
 
 log = logging.getLogger(__name__)
 
@@ -91,8 +91,8 @@ class PeerLimits(NamedTuple):
     versions: Versions = VERSIONS
 
 
-class PeerRefusedError(KvClusterError):
-    """Another member refuses this one; the text says why."""
+class PeerRejectedError(KvClusterError):
+    """Another member rejects this one; the text says why."""
 
 
 class TcpPeerTransport:
@@ -112,8 +112,8 @@ class TcpPeerTransport:
         # Called with a member's id when messages to it cannot be sent, and when they can again.
         unreachable: Callable[[int], object],
         reachable: Callable[[int], object],
-        # Called if another member refuses this one.
-        failed: Callable[[PeerRefusedError], object],
+        # Called if another member rejects this one.
+        failed: Callable[[PeerRejectedError], object],
         # Returns the membership as JSON, for new members.
         describe: Callable[[], bytes] = lambda: b"",
         # The ssl.SSLContext for connecting. None: no TLS.
@@ -158,7 +158,7 @@ class TcpPeerTransport:
         )
 
     def start(self) -> None:
-        """Connects to all other members, so that a refusal is known at once."""
+        """Connects to all other members, so that a rejection is known at once."""
         self._is_started = True
         for link in self._links.values():
             link.start()
@@ -168,7 +168,7 @@ class TcpPeerTransport:
         `peers` keep their links: this member may still be reading the part of the log before they were added.
 
         A new address is used for the next connection. The present one is kept: the member listens at the new address only
-        after its restart, and a leader that was cut off until then would lose its majority.
+        after its restart, and a leader that was cut off until then would lose its quorum.
         """
         self._removed = dict.fromkeys(removed)
         for id in [id for id in self._links if id in self._removed]:
@@ -253,7 +253,7 @@ class TcpPeerTransport:
             log.warning("peer %x: %s", member_id, error)
             self._doubted[member_id] = None
         if not self._has_proof and 2 * len(self._doubted) >= len(self._links) + 1:
-            self.failed(PeerRefusedError(f"member {member_id:x}: {error}"))
+            self.failed(PeerRejectedError(f"member {member_id:x}: {error}"))
 
     def knows(self, member_id: int) -> bool:
         """Whether the cluster has another member with this id."""
@@ -348,8 +348,8 @@ class _Link:
                 self._owner.reachable(self._peer)
                 failures = 0
                 await (self._measure(reader) if version >= PING_VERSION else reader.read(1))
-            except PeerRefusedError as refusal:
-                self._owner.failed(refusal)
+            except PeerRejectedError as rejection:
+                self._owner.failed(rejection)
                 return
             except (UnprovenError, IncompatibleVersionError) as error:
                 self._owner.doubt(self._peer, error)
@@ -403,7 +403,7 @@ class _Link:
         answer, said = await introduce(reader, writer, hello, owner.secret)
         text = said.decode("utf-8", "replace")
         if answer.is_challenge or answer.is_final:
-            raise PeerRefusedError(SECRET_IS_MISSING if answer.is_challenge else text)
+            raise PeerRejectedError(SECRET_IS_MISSING if answer.is_challenge else text)
         if not answer.is_welcome:
             self._is_unknown = not is_meeting
             raise ValueError(text)
@@ -494,7 +494,7 @@ class _Incoming(asyncio.Protocol):
             return False
         self._nonce = proof[:NONCE_BYTES]
         if not owner.secret.is_proof(proof[NONCE_BYTES:], DIALER, self._hello, self._challenge, self._nonce):
-            self._refuse("the secrets differ: --peer-secret-file must name the same bytes for all members")
+            self._reject("the secrets differ: --peer-secret-file must name the same bytes for all members")
             return False
         return self._answer()
 
@@ -515,16 +515,16 @@ class _Incoming(asyncio.Protocol):
             return False
         hello = decode_hello(self._hello)
         if hello.cluster_id != owner.cluster_id:
-            self._refuse(f"cluster ID mismatch: this is cluster {owner.cluster_id:x}, not {hello.cluster_id:x}")
+            self._reject(f"cluster ID mismatch: this is cluster {owner.cluster_id:x}, not {hello.cluster_id:x}")
         elif hello.to != owner.member_id:
-            self._refuse(f"this is member {owner.member_id:x}, not {hello.to:x}")
+            self._reject(f"this is member {owner.member_id:x}, not {hello.to:x}")
         elif owner.is_removed(hello.sender):
-            self._refuse(MemberRemovedError.text, is_proved=True)
+            self._reject(MemberRemovedError.text, is_proved=True)
         elif hello.sender == owner.member_id or not (hello.is_meeting or owner.knows(hello.sender)):
             # Perhaps not known yet: it may have been added a moment ago. It will send a MEET.
-            self._refuse(f"member {hello.sender:x} is not in this cluster", is_final=False, is_proved=True)
+            self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, is_proved=True)
         elif not owner.incarnations.matches(hello.sender, hello.incarnation):
-            self._refuse(lost_memory_text(hello.sender), is_proved=True)
+            self._reject(lost_memory_text(hello.sender), is_proved=True)
         else:
             self._stop_timer()
             self._write(self._proved(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))
@@ -534,10 +534,10 @@ class _Incoming(asyncio.Protocol):
             owner.heard(hello.sender)
         return self._is_welcome
 
-    def _refuse(self, text: str, *, is_final: bool = True, is_proved: bool = False) -> None:
+    def _reject(self, text: str, *, is_final: bool = True, is_proved: bool = False) -> None:
         """is_proved: send a proof; only if this is the member that was called, otherwise the proof could be misused."""
-        log.warning("refused a peer: %s", text)
-        answer = encode_refusal(self._owner.incarnation, text, is_final=is_final)
+        log.warning("rejected a peer: %s", text)
+        answer = encode_rejection(self._owner.incarnation, text, is_final=is_final)
         self._write(self._proved(answer) if is_proved or self._owner.secret is None else answer + bytes(PROOF_BYTES))
         self.close()
 

@@ -1,4 +1,4 @@
-"""Opens the sockets on which servers listen, allows as many as possible, and refuses pods at unix sockets."""
+"""Opens the sockets on which servers listen, allows as many as possible, and rejects pods at unix sockets."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def allow_many_files() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
-class RefusingPods(asyncio.Protocol):
+class PeerCredFilter(asyncio.Protocol):
     """The protocol of new connections to a unix socket that only this user's own programs may use. build: makes the real one.
 
     Pods without namespaces have the same user, but more filters for system calls than this process, which they cannot remove.

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, RefusingPods, listen_tcp, serve_tcp
-from kvcluster.process.private_folder import write_private_file
+from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, PeerCredFilter, listen_tcp, serve_tcp
+from kvcluster.process.private_dir import write_private_file
 from kvcluster.process.user_files import read_file
 
 _HOST = "127.0.0.1"
@@ -31,7 +31,9 @@ async def serve_local(build: Callable[[], asyncio.BaseProtocol], path: Path) -> 
         path: A new file in a directory that only this user can open.
     """
     if HAS_UNIX_SOCKETS:
-        return await asyncio.get_running_loop().create_unix_server(partial(RefusingPods, build), path, backlog=BACKLOG)
+        return await asyncio.get_running_loop().create_unix_server(
+            partial(PeerCredFilter, build), path, backlog=BACKLOG
+        )
     token, listening = os.urandom(_TOKEN_BYTES), listen_tcp(_HOST, 0)
     write_private_file(path, listening.getsockname()[1].to_bytes(_PORT_BYTES) + token)
     return await serve_tcp(partial(_TokenCheck, token, build), listening, None)

@@ -5,7 +5,7 @@ thread.run(cluster.start)                      # blocks until the coroutine has 
 await thread.run_from_loop(cluster.stop)       # the same from a coroutine of another event loop
 thread.stop()
 
-class Cluster(FrontEnd[AsyncCluster]):
+class Cluster(SyncFacade[AsyncCluster]):
     leader = blocking(AsyncCluster.leader)     # same arguments, same errors, but it blocks
 """
 
@@ -162,7 +162,7 @@ class Caller:
         return result if handle is None else handle(self._thread, result)
 
 
-class FrontEnd(Caller, Generic[Inner]):
+class SyncFacade(Caller, Generic[Inner]):
     """Base class for blocking front ends: passes calls on to `inner`, which runs in the event loop of a thread.
 
     `with` or `async with` starts and stops both.
@@ -232,13 +232,13 @@ class FrontEnd(Caller, Generic[Inner]):
         await asyncio.to_thread(self.stop)
 
 
-class AwaitableFrontEnd(FrontEnd[Any]):
+class AwaitableFrontEnd(SyncFacade[Any]):
     """The same front end for coroutines: `await cluster.aio.wait(…)` leaves the caller's event loop free.
 
     class AwaitableCluster(AwaitableFrontEnd, Cluster): ...
     """
 
-    def __init__(self, front: FrontEnd[Any]) -> None:
+    def __init__(self, front: SyncFacade[Any]) -> None:
         self.__dict__ = front.__dict__
 
     async def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Reads files that users name, or that lie in a folder that they name.
+"""Reads files that users name, or that lie in a directory that they name.
 
 Opening a named pipe waits for a writer, and signals do not end that: a program would hang for ever.
 """
@@ -17,7 +17,7 @@ _OTHERS = (os.devnull, "/dev/stdin", "/dev/fd/", "/proc/self/fd/")
 
 
 def open_file(path: str | Path) -> BinaryIO:
-    """Opens a regular file for reading. Raises OSError, also for pipes, devices and folders."""
+    """Opens a regular file for reading. Raises OSError, also for pipes, devices and directories."""
     descriptor = os.open(path, os.O_RDONLY | _NONBLOCK | getattr(os, "O_BINARY", 0))
     try:
         mode = os.fstat(descriptor).st_mode

@@ -112,9 +112,9 @@ class Progress:
         return True
 
     def try_decrease(self, rejected: int, match_hint: int) -> bool:
-        """The member refused an append after `rejected`, and says that it may match up to `match_hint`.
+        """The member rejected an append after `rejected`, and says that it may match up to `match_hint`.
 
-        Returns False for an outdated refusal: the network may repeat, delay and reorder messages.
+        Returns False for an outdated rejection: the network may repeat, delay and reorder messages.
         """
         if self.state is REPLICATE:
             if rejected <= self.match:

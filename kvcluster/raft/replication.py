@@ -64,7 +64,7 @@ def try_send_append(raft: Raft, id: int, progress: Progress, *, probe: bool = Fa
     """Sends what `id` needs next: an append, or a snapshot if the next entry is compacted.
 
     Returns False if there is nothing to send or sending is paused. With `probe`, a member in REPLICATE gets an append in any case
-    (without entries if the window is full): its refusal shows whether earlier ones were lost.
+    (without entries if the window is full): its rejection shows whether earlier ones were lost.
     """
     is_replicating = progress.state is REPLICATE
     if progress.is_paused and not (probe and is_replicating):
@@ -115,7 +115,7 @@ def try_commit(raft: Raft) -> bool:
 
 
 def on_append_response(raft: Raft, m: Message) -> None:
-    """A member accepted or refused an append."""
+    """A member accepted or rejected an append."""
     progress = raft.tracker.progress.get(m.sender)
     if progress is None:
         return
@@ -123,7 +123,7 @@ def on_append_response(raft: Raft, m: Message) -> None:
         raise StepRejected(f"member {m.sender} acknowledges entry {m.index} above the last, {raft.log.last_index()}")
     progress.recent_active = True
     if m.reject:
-        _on_refusal(raft, m, progress)
+        _on_rejection(raft, m, progress)
         return
     is_news = progress.try_update(m.index)
     if not is_news and not (progress.state is PROBE and progress.match == m.index):
@@ -141,11 +141,11 @@ def on_append_response(raft: Raft, m: Message) -> None:
         raft.send(TIMEOUT_NOW, m.sender)
 
 
-def _on_refusal(raft: Raft, m: Message, progress: Progress) -> None:
+def _on_rejection(raft: Raft, m: Message, progress: Progress) -> None:
     """Goes back to where the logs may still match, one term at a time, and probes there at once.
 
     The member's hint is its newest entry that may match. The match may be earlier in our log, at the last entry whose term is at
-    most that of the hint. Example: the member has terms 1 2 2 2 and refuses at index 4, term 3; our log is 1 1 1 3. The hint is
+    most that of the hint. Example: the member has terms 1 2 2 2 and rejects at index 4, term 3; our log is 1 1 1 3. The hint is
     (4, term 2); our last entry with a term of at most 2 is at index 3, which is probed.
     """
     hint = m.reject_hint

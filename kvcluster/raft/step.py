@@ -97,7 +97,7 @@ def step(raft: Raft, m: Message) -> None:
 
 
 def _validate(raft: Raft, m: Message) -> None:
-    """Refuses messages that a correct member never sends."""
+    """Rejects messages that a correct member never sends."""
     type = m.type
     if m.to != raft.id or m.sender == raft.id or m.sender == NO_MEMBER:
         raise StepRejected(f"a message from {m.sender} to {m.to} came to member {raft.id}")
@@ -149,7 +149,7 @@ def _try_adopt_term(raft: Raft, m: Message) -> bool:
 
 
 def _answer_old_term(raft: Raft, m: Message) -> None:
-    """Tells an old leader the current term with an empty acknowledgement, and other members with a refused pre-vote."""
+    """Tells an old leader the current term with an empty acknowledgement, and other members with a rejected pre-vote."""
     if m.type is PRE_VOTE:
         raft.send(PRE_VOTE_RESP, m.sender, reject=True)
     elif (raft.config.check_quorum or raft.config.pre_vote) and m.type in (APP, HEARTBEAT):
@@ -168,11 +168,11 @@ def _answer_vote(raft: Raft, m: Message) -> None:
         or (is_pre_vote and m.term > raft.term)
     )
     granted = can_vote and raft.log.is_up_to_date(m.index, m.log_term)
-    answer = PRE_VOTE_RESP if is_pre_vote else VOTE_RESP
+    response = PRE_VOTE_RESP if is_pre_vote else VOTE_RESP
     if granted:
-        raft.send(answer, m.sender, term=m.term)
+        raft.send(response, m.sender, term=m.term)
         if not is_pre_vote:
             raft.election_elapsed = 0
             raft.vote = m.sender
     else:
-        raft.send(answer, m.sender, reject=True)
+        raft.send(response, m.sender, reject=True)

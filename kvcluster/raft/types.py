@@ -7,7 +7,7 @@ Which message uses which field (to, sender and term are always filled; term is 0
     type               from → to               fields
     PROP               follower → leader       entries (their term and index are not yet known: 0)
     APP                leader → others         index, log_term of the entry before `entries`; entries; commit
-    APP_RESP           others → leader         index: matches up to here; or reject: index refused, reject_hint and
+    APP_RESP           others → leader         index: matches up to here; or reject: index rejected, reject_hint and
                                                log_term: the newest index that may match and the term it has there
     PRE_VOTE, VOTE     candidate → others      index, log_term of the last entry; context TRANSFER: the leader requested it
     *_VOTE_RESP        others → candidate      reject
@@ -32,7 +32,7 @@ NO_MEMBER: Final = 0
 """An id that no member has: no known leader, or no vote given."""
 
 TRANSFER: Final = b"transfer"
-"""Context of a VOTE that the leader requested (TIMEOUT_NOW): voters must not refuse it because they hear from the leader."""
+"""Context of a VOTE that the leader requested (TIMEOUT_NOW): voters must not reject it because they hear from the leader."""
 
 
 class EntryType(IntEnum):

@@ -124,8 +124,8 @@ class AuthService:
         except AuthFailedError:
             # There is no such user. The response must take as long as for a wrong password, so that nobody can tell.
             hashed = unknown_hash(self._bcrypt_cost)
-        except EtcdError as refusal:
-            call.fail(*status_of(refusal))
+        except EtcdError as rejection:
+            call.fail(*status_of(rejection))
             return
         revision, password = self._auth.revision, request.password
 
@@ -171,8 +171,8 @@ class AuthService:
                 if self._auth.is_enabled:
                     need(self._authorizer.who(call), request)
                 body = look(request)
-            except EtcdError as refusal:
-                call.fail(*status_of(refusal))
+            except EtcdError as rejection:
+                call.fail(*status_of(rejection))
                 return
             call.reply(self._member.header(self._member.store.revision), body)
 

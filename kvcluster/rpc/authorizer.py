@@ -78,8 +78,8 @@ class Authorizer:
             if error is not None:
                 raise error
             who = self.who(call) if self.auth.is_enabled else NOBODY
-        except EtcdError as refusal:
-            call.fail(*status_of(refusal))
+        except EtcdError as rejection:
+            call.fail(*status_of(rejection))
             return
         then(who)
 

@@ -22,7 +22,7 @@ MAX_ATTEMPTS: Final = 10
 
 class ClusterService:
     """up_s: for how many seconds this member has been connected to another one, 0 if it is not; used to check that a change keeps
-    a working majority. is_strict: etcd's --strict-reconfig-check; otherwise all members count as started and connected."""
+    a working quorum. is_strict: etcd's --strict-reconfig-check; otherwise all members count as started and connected."""
 
     __slots__ = ("_member", "_is_up", "_is_healthy", "_is_strict", "_max_learners")
 
@@ -142,8 +142,8 @@ class ClusterService:
                 if error is not None:
                     raise error
                 wanted = change()
-            except EtcdError as refusal:
-                call.fail(*status_of(refusal))
+            except EtcdError as rejection:
+                call.fail(*status_of(rejection))
                 return
             self._member.change_members(wanted, done)
 

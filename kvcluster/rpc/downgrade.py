@@ -56,8 +56,8 @@ class DowngradeHandler:
             if error is not None:
                 raise error
             wanted = self._wanted(request, target)
-        except EtcdError as refusal:
-            call.fail(*status_of(refusal))
+        except EtcdError as rejection:
+            call.fail(*status_of(rejection))
             return
         if wanted is None:
             self._answer(call, Applied(member.store.revision))

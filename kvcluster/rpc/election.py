@@ -43,11 +43,11 @@ class ElectionService:
         """Replies when the candidate has become the leader."""
         await session.use_lease(request.lease)
         key = own_key(request.name, session.lease)
-        answer = await session.txn_that_creates(key, create_if_missing(key, request.value, session.lease))
-        revision = answer.header.revision
+        response = await session.txn_that_creates(key, create_if_missing(key, request.value, session.lease))
+        revision = response.header.revision
         leader = pb.LeaderKey(name=request.name, key=key, rev=revision, lease=session.lease)
-        if not answer.succeeded:
-            (standing,) = answer.responses[0].response_range.kvs
+        if not response.succeeded:
+            (standing,) = response.responses[0].response_range.kvs
             leader.rev = standing.create_revision
             if standing.value != request.value:
                 await self._put(session, leader, request.value)
@@ -61,10 +61,10 @@ class ElectionService:
 
     async def _put(self, session: Session, leader: pb.LeaderKey, value: bytes) -> int:
         put = pb.RequestOp(request_put=pb.PutRequest(key=leader.key, value=value, lease=session.lease))
-        answer = await session.txn(_if_still(leader, put))
-        if not answer.succeeded:
+        response = await session.txn(_if_still(leader, put))
+        if not response.succeeded:
             raise RecipeError(NOT_LEADER)
-        return int(answer.header.revision)
+        return int(response.header.revision)
 
     async def proclaim(self, session: Session, request: pb.ProclaimRequest) -> None:
         """Replaces the leader's value."""
@@ -77,8 +77,8 @@ class ElectionService:
         """Gives up the leadership or the candidacy. Succeeds even if the candidate has lost it already."""
         _check_leader_key(request)
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=request.leader.key))
-        answer = await session.txn(_if_still(request.leader, delete))
-        session.call.reply(self._member.header(answer.header.revision))
+        response = await session.txn(_if_still(request.leader, delete))
+        session.call.reply(self._member.header(response.header.revision))
 
     # ---- observers ----
 

@@ -36,7 +36,7 @@ from kvcluster.rpc.decoding import decode_unary
 from kvcluster.rpc.fair import KEY_COST, FairQueue
 from kvcluster.rpc.quota import PUT_COST_BYTES, Quota, put_cost, txn_cost
 from kvcluster.rpc.status import status_of
-from kvcluster.timing.durations import READ_LIMITS_S, Durations
+from kvcluster.timing.histogram import READ_LIMITS_S, Durations
 from kvcluster.wire import ServiceCall
 
 SMALL_BYTES: Final = 4096
@@ -83,7 +83,7 @@ class KvService:
         quota = self._quota
         quota.allowance_bytes -= len(payload) + PUT_COST_BYTES
         if quota.allowance_bytes < 0 and quota.is_exceeded_by(put_cost(request)):
-            quota.refuse(call, ops.PUT, request)
+            quota.reject(call, ops.PUT, request)
             return
         try:
             check_put(request)
@@ -211,7 +211,7 @@ class KvService:
         quota = self._quota
         quota.allowance_bytes -= len(payload) + PUT_COST_BYTES * (len(plan.success) + len(plan.failure))
         if (quota.allowance_bytes < 0 or plan.has_nested) and quota.is_exceeded_by(txn_cost(plan)):
-            quota.refuse(call, ops.TXN, plan)
+            quota.reject(call, ops.TXN, plan)
             return
         if not plan.writes and not plan.has_nested:  # as in etcd, a nested transaction counts as a write
             self._read_txn(call, plan)

@@ -18,11 +18,11 @@ _RANGE: Final = b"/etcdserverpb.KV/Range"
 
 def restrict(methods: Mapping[bytes, Method]) -> dict[bytes, Method]:
     """The method table of a learner."""
-    return {path: method if path.startswith(_ALLOWED) else _refused(path, method) for path, method in methods.items()}
+    return {path: method if path.startswith(_ALLOWED) else _rejected(path, method) for path, method in methods.items()}
 
 
-class _Refused:
-    """Handler of a stream that was refused at once."""
+class _Rejected:
+    """Handler of a stream that was rejected at once."""
 
     def on_message(self, payload: bytes) -> None: ...
 
@@ -33,7 +33,7 @@ class _Refused:
     def on_drain(self) -> None: ...
 
 
-def _refused(path: bytes, method: Method) -> Method:
+def _rejected(path: bytes, method: Method) -> Method:
     status = status_of(NotSupportedForLearnerError())
 
     def unary(call: ServiceCall, payload: bytes) -> None:
@@ -44,7 +44,7 @@ def _refused(path: bytes, method: Method) -> Method:
 
     def stream(call: ServiceCall) -> Any:
         call.finish(*status)
-        return _Refused()
+        return _Rejected()
 
     return Method(method.kind, unary if method.kind == UNARY else stream)
 
@@ -53,4 +53,4 @@ def _is_serializable(payload: bytes) -> bool:
     try:
         return bool(pb.RangeRequest.FromString(payload).serializable)
     except DecodeError:
-        return True  # invalid bytes, which the handler refuses
+        return True  # invalid bytes, which the handler rejects

@@ -32,7 +32,7 @@ class LeaseService:
         if request is None:
             return
         if self._quota.is_exceeded_by(LEASE_COST_BYTES):
-            self._quota.refuse(call, ops.LEASE_GRANT, request)
+            self._quota.reject(call, ops.LEASE_GRANT, request)
             return
         if not request.ID:
             request.ID = self._member.new_lease_id()

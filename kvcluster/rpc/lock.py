@@ -56,13 +56,13 @@ class LockService:
         attempt = create_if_missing(key, b"", session.lease)
         for branch in (attempt.success, attempt.failure):
             branch.append(pb.RequestOp(request_range=oldest(prefix, end)))
-        answer = await session.txn_that_creates(key, attempt)
-        if answer.succeeded:
-            own_revision = answer.header.revision
+        response = await session.txn_that_creates(key, attempt)
+        if response.succeeded:
+            own_revision = response.header.revision
         else:
-            own_revision = answer.responses[0].response_range.kvs[0].create_revision
-        revision = answer.header.revision
-        owners = answer.responses[1].response_range.kvs
+            own_revision = response.responses[0].response_range.kvs[0].create_revision
+        revision = response.header.revision
+        owners = response.responses[1].response_range.kvs
         if owners and owners[0].create_revision != own_revision:
             revision = await self._wait(session, key, prefix, end, own_revision)
         session.call.reply(self._member.header(revision), pb.LockResponse(key=key).SerializeToString())
@@ -81,5 +81,5 @@ class LockService:
 
     async def unlock(self, session: Session, request: pb.UnlockRequest) -> None:
         """Deletes the key. Succeeds even if it does not exist."""
-        answer = await session.delete(request.key)
-        session.call.reply(self._member.header(answer.header.revision))
+        response = await session.delete(request.key)
+        session.call.reply(self._member.header(response.header.revision))

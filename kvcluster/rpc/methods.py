@@ -89,7 +89,7 @@ class RpcServices:
         trusts_callers: bool = False,
         # Returns for how many seconds this member has been connected to another one; 0: not connected.
         up_s: Callable[[int], float] = lambda member: math.inf,
-        # Whether changes of members that endanger the majority are refused (etcd's --strict-reconfig-check).
+        # Whether changes of members that endanger the quorum are rejected (etcd's --strict-reconfig-check).
         strict_reconfig_check: bool = True,
         max_learners: int = 1,
     ) -> None:

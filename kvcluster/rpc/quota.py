@@ -1,4 +1,4 @@
-"""Enforces --quota-backend-bytes: refuses writes that would exceed it or do not fit on the disk, and activates the NOSPACE alarm.
+"""Enforces --quota-backend-bytes: rejects writes that would exceed it or do not fit on the disk, and activates the NOSPACE alarm.
 
 As in etcd each member checks this before a request enters the log, so requests in flight may exceed the limit slightly. Those
 that come through members with a higher limit or none activate the alarm once they are applied. The alarm stays active until an
@@ -28,7 +28,7 @@ class Quota:
     only when the allowance is used up:
 
         quota.allowance_bytes -= highest_cost
-        if quota.allowance_bytes < 0 and quota.is_exceeded_by(cost): quota.refuse(…)
+        if quota.allowance_bytes < 0 and quota.is_exceeded_by(cost): quota.reject(…)
 
     So the size of the store is checked once for many writes. The allowance is a fraction of the free space, and is renewed with
     every tick, because clients of other members fill the same store.
@@ -62,15 +62,15 @@ class Quota:
             return False
         return True
 
-    def refuse(self, call: ServiceCall, op: int, request: Any) -> None:
+    def reject(self, call: ServiceCall, op: int, request: Any) -> None:
         """Fails a call for which there is no room. Activates the alarm, which stops all writes, only if the user may write."""
 
-        def refuse() -> None:
+        def reject() -> None:
             self._member.raise_no_space()
             call.fail(*status_of(NoSpaceError()))
 
         state = self._member.applier.state
-        self._authorizer.check(call, lambda who: check_access(state, op, who, request), refuse)
+        self._authorizer.check(call, lambda who: check_access(state, op, who, request), reject)
 
 
 def put_cost(request: PutFields) -> int:

@@ -50,9 +50,9 @@ class RangeStream:
         except EtcdError as error:
             self._call.finish(*status_of(error))
             return
-        refusal = _refusal(request)
-        if refusal:
-            self._call.finish(codes.UNIMPLEMENTED, refusal)
+        rejection = _rejection(request)
+        if rejection:
+            self._call.finish(codes.UNIMPLEMENTED, rejection)
         elif request.serializable:
             self._begin(request, None)
         else:
@@ -140,7 +140,7 @@ class RangeStream:
             self._read()
 
 
-def _refusal(request: pb.RangeRequest) -> str:
+def _rejection(request: pb.RangeRequest) -> str:
     """etcd's error text for requests that cannot be streamed."""
     if request.sort_target != pb.RangeRequest.KEY or request.sort_order == pb.RangeRequest.DESCEND:
         return "RangeStream does not support custom sort orders"

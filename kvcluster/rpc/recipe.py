@@ -157,10 +157,10 @@ class Session:
             return coroutine.throw(error) if error is not None else coroutine.send(value)
         except (StopIteration, CallOver):
             self._end()
-        except EtcdError as refusal:
+        except EtcdError as rejection:
             self._end()
             # In etcd the recipe is a client inside the server, so errors reach the caller without their gRPC code.
-            self.call.fail(codes.UNKNOWN, str(refusal))
+            self.call.fail(codes.UNKNOWN, str(rejection))
         except Exception as bug:  # in the recipe
             self._end()
             self.call.fail(*status_of(InternalError(bug)))
@@ -250,8 +250,8 @@ class Session:
                     applied = self.member.applier.range(request)
                     if applied.error is not None:
                         raise applied.error
-                except EtcdError as refusal:
-                    outcome(None, refusal)
+                except EtcdError as rejection:
+                    outcome(None, rejection)
                     return
                 response = pb.RangeResponse.FromString(applied.body)
                 response.header.revision = applied.revision

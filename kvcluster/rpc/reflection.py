@@ -74,18 +74,18 @@ class ReflectionStream:
         self._add_file(response, self._symbols.get(symbol), symbol)
 
     def _file_containing_extension(self, response: Any, extension: Any) -> None:
-        self._refuse(response, extension.containing_type)
+        self._reject(response, extension.containing_type)
 
     def _all_extension_numbers_of_type(self, response: Any, name: str) -> None:
         """Always empty: etcd's messages have no extensions."""
         if name in self._symbols:
             response.all_extension_numbers_response.base_type_name = name
         else:
-            self._refuse(response, name)
+            self._reject(response, name)
 
     def _add_file(self, response: Any, file: Any, name: str) -> None:
         if file is None:
-            self._refuse(response, name)
+            self._reject(response, name)
             return
         response.file_descriptor_response.file_descriptor_proto.append(file.serialized_pb)
         self._sent.add(file.name)
@@ -93,7 +93,7 @@ class ReflectionStream:
             if needed.name not in self._sent:
                 self._add_file(response, needed, needed.name)
 
-    def _refuse(self, response: Any, name: str) -> None:
+    def _reject(self, response: Any, name: str) -> None:
         response.error_response.error_code = codes.NOT_FOUND
         response.error_response.error_message = f"not found: {name}"
 

@@ -1,6 +1,6 @@
 """The Watch service: many watchers on one gRPC stream.
 
-    create ──▶ created=true, then events   (or created=true and canceled=true with id -1: refused)
+    create ──▶ created=true, then events   (or created=true and canceled=true with id -1: rejected)
     cancel ──▶ canceled=true
     the needed history is compacted ──▶ canceled=true with compact_revision
 
@@ -134,7 +134,7 @@ class WatchStream:
         self._watched: dict[int, Watched] = {}
         self._next_id = 0
         self._full: list[Subscription] = []
-        """Subscriptions whose events were refused because the buffer was full."""
+        """Subscriptions whose events were rejected because the buffer was full."""
         self._unread_answers = 0
         self.requires_leader = call.metadata.get("hasleader") == "true"
 
@@ -156,15 +156,15 @@ class WatchStream:
                 self._progress()
 
     def _create(self, request: pb.WatchCreateRequest) -> None:
-        """Creates a watcher. A refused one does not use up an id."""
+        """Creates a watcher. A rejected one does not use up an id."""
         authorizer = self._service.authorizer
         user = ""
         if authorizer.auth.is_enabled:
             try:
                 who = authorizer.who(self._call)
                 authorizer.auth.check_range(who, request.key or b"\x00", request.range_end)
-            except EtcdError as refusal:
-                self._refuse(_go_text(refusal))
+            except EtcdError as rejection:
+                self._reject(_go_text(rejection))
                 return
             user = who.user
         watched = Watched(request, user)
@@ -180,11 +180,11 @@ class WatchStream:
                 tag=watched,
             )
         except (WatchRangeEmptyError, CompactedError) as error:
-            self._refuse(str(error))
+            self._reject(str(error))
             return
         if request.watch_id in self._watched and request.watch_id:
             self._hub.cancel(subscription)
-            self._refuse(DUPLICATE_ID)
+            self._reject(DUPLICATE_ID)
             return
         watched.begin(request.watch_id or self._next_free_id(), subscription)
         self._watched[watched.id] = watched
@@ -196,7 +196,7 @@ class WatchStream:
         self._next_id += 1
         return self._next_id - 1
 
-    def _refuse(self, reason: str) -> None:
+    def _reject(self, reason: str) -> None:
         self._answer(pb.WatchResponse(watch_id=FAILED_ID, created=True, canceled=True, cancel_reason=reason))
 
     def _cancel(self, watch_id: int) -> None:

@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kvcluster.process.private_folder import open_private_file, write_private_file
+from kvcluster.process.private_dir import open_private_file, write_private_file
 from kvcluster.process.user_files import read_file
 
 AUTHORITY_DAYS = 3650
@@ -279,19 +279,19 @@ def make_key_file(path: Path) -> None:
     write_private_file(path, _private_pem(ec.generate_private_key(ec.SECP256R1())))
 
 
-def write_pair(folder: Path, name: str, pair: Pair) -> None:
+def write_pair(directory: Path, name: str, pair: Pair) -> None:
     """Writes NAME.crt and NAME.key. If the disk is full, neither file changes."""
-    certificate = folder / f"{name}.crt"
+    certificate = directory / f"{name}.crt"
     with open_private_file(certificate) as file:
         file.write(pair.certificate)
         file.flush()
-        write_private_file(folder / f"{name}.key", pair.key)
+        write_private_file(directory / f"{name}.key", pair.key)
     certificate.chmod(0o644)
 
 
-def find_pair(folder: Path, name: str) -> Pair | None:
+def find_pair(directory: Path, name: str) -> Pair | None:
     """Reads NAME.crt and NAME.key. Returns None if both are missing. Raises PkiError if one is missing, and OSError."""
-    files = folder / f"{name}.crt", folder / f"{name}.key"
+    files = directory / f"{name}.crt", directory / f"{name}.key"
     missing = [file for file in files if not file.exists()]
     if len(missing) == 1:
         raise PkiError(f"error reading {missing[0]}, certificate and key must be supplied as a pair")

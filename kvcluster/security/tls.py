@@ -32,11 +32,11 @@ class ServerTls:
 
     def __init__(self, files: TlsFiles, client_context: Any = None) -> None:
         """client_context: from build_peer_client_context; gets new certificates, too. Raises ConfigError for invalid files."""
-        from kvcluster.process.private_folder import PrivateFolder  # here, because servers start faster without it
+        from kvcluster.process.private_dir import PrivateDir  # here, because servers start faster without it
 
         self._client_context = client_context
-        self._own_folder = None if files.cert_file else PrivateFolder()  # deleted when this object is freed
-        self._files = files if self._own_folder is None else _with_own_certificate(files, Path(self._own_folder.name))
+        self._own_dir = None if files.cert_file else PrivateDir()  # deleted when this object is freed
+        self._files = files if self._own_dir is None else _with_own_certificate(files, Path(self._own_dir.name))
         self.context = build_server_context(self._files)
         self._stamp = self._look()
         self._ticks = 0
@@ -179,9 +179,9 @@ def _read_ca(path: str, prefix: str) -> bytes:
 
 
 def _load_revocations(context: Any, files: TlsFiles) -> None:
-    """Loads a revocation list in PEM or DER format; new connections with a certificate in it are refused.
+    """Loads a revocation list in PEM or DER format; new connections with a certificate in it are rejected.
 
-    As in etcd only the serial number counts. OpenSSL's own check would refuse every client once the list has expired.
+    As in etcd only the serial number counts. OpenSSL's own check would reject every client once the list has expired.
     """
     import ssl
 
@@ -214,9 +214,9 @@ def _check_readable(flag: str, path: str) -> None:
         raise ConfigError(f"{flag}: cannot read {path}: {error.strerror}") from error
 
 
-def _with_own_certificate(files: TlsFiles, folder: Path) -> TlsFiles:
+def _with_own_certificate(files: TlsFiles, directory: Path) -> TlsFiles:
     """Creates a self-signed certificate for localhost in the directory."""
     from kvcluster.security.pki import make_self_signed, write_pair
 
-    write_pair(folder, "server", make_self_signed(("localhost", "127.0.0.1", "::1")))
-    return files._replace(cert_file=str(folder / "server.crt"), key_file=str(folder / "server.key"))
+    write_pair(directory, "server", make_self_signed(("localhost", "127.0.0.1", "::1")))
+    return files._replace(cert_file=str(directory / "server.crt"), key_file=str(directory / "server.key"))

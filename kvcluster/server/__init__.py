@@ -2,7 +2,7 @@
 
 server                              builds everything from a configuration; joining: for a member that joins a cluster
 driver                              runs the member, once per turn of the event loop
-data_folder, disk_writer            the log on disk; restoring: creates it from a snapshot
+data_dir, disk_writer            the log on disk; restoring: creates it from a snapshot
 listener, connections               the client port, and its gRPC connections
 http1, gateway, health, metrics     HTTP/1.1 on the client port
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison
@@ -10,7 +10,7 @@ grpcio_transport                    the same gRPC methods served by grpc.aio, fo
 
 from kvcluster.member import describe_backup
 from kvcluster.rpc import SERVER_VERSION
-from kvcluster.server.data_folder import find_peer_url
+from kvcluster.server.data_dir import find_peer_url
 from kvcluster.server.driver import Driver
 from kvcluster.server.listener import ClientListener
 from kvcluster.server.restoring import check_hash, restore_snapshot

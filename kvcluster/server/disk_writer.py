@@ -18,9 +18,9 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
 
-from kvcluster.disk import DiskStorage
 from kvcluster.member import Applied, Member
-from kvcluster.timing.durations import DISK_LIMITS_S, Durations
+from kvcluster.timing.histogram import DISK_LIMITS_S, Durations
+from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
 
@@ -80,7 +80,7 @@ class DiskWriter:
         if error is None:
             self._member.disk_problem = ""
             if self._storage.is_full and self._member.has_disk_space:
-                log.error("the disk is full: writes are refused until there is space")
+                log.error("the disk is full: writes are rejected until there is space")
                 self._member.has_disk_space = False
                 if not self._member.has_no_space_alarm:
                     self._storage.note_disk_alarm(True)

@@ -28,7 +28,6 @@ from functools import partial
 from typing import Any, Protocol
 
 from kvcluster import pb
-from kvcluster.disk import DiskStorage
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
 from kvcluster.member import Member, PeerMessage
 from kvcluster.peer import PeerTransport
@@ -36,6 +35,7 @@ from kvcluster.process.free_memory import Shrinking
 from kvcluster.raft import LogStorage, Message, MessageType, Ready, payload_size
 from kvcluster.rpc import RpcServices
 from kvcluster.server.disk_writer import DiskWriter
+from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
 

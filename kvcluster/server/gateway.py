@@ -444,7 +444,7 @@ class Gateway:
                         self._driver.wake()
             documents.finish()
         except BadRequest as error:
-            self._refuse(call, handler, error)
+            self._reject(call, handler, error)
             return
         except (ConnectionError, web.RequestPayloadError):
             self._abandon(call, handler)
@@ -455,7 +455,7 @@ class Gateway:
             handler.on_half_close()
             self._driver.wake()
 
-    def _refuse(self, call: QueuedCall, handler: StreamHandler, error: BadRequest) -> None:
+    def _reject(self, call: QueuedCall, handler: StreamHandler, error: BadRequest) -> None:
         """Ends a stream because of an invalid request, and tells the service. etcd does not send a code for such errors."""
         if call.is_active:
             code = grpc_codes.UNKNOWN if error.code == grpc_codes.INVALID_ARGUMENT else error.code

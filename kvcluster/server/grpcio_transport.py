@@ -70,14 +70,14 @@ class GrpcioTransport:
             method.handler(call, payload)
             self._driver.wake()
             try:
-                answer = await call.answers.get()
+                response = await call.answers.get()
             finally:
                 if call.abandon():
                     self._driver.wake()
-            if answer is None:
+            if response is None:
                 await context.abort(_STATUS[call.status[0]], call.status[1])
-            assert answer is not None, "abort raises"
-            return b"".join(answer)
+            assert response is not None, "abort raises"
+            return b"".join(response)
 
         return behave
 
@@ -118,8 +118,8 @@ class GrpcioTransport:
     async def _write(self, call: QueuedCall, handler: StreamHandler, context: Any) -> None:
         """Writes responses until the call ends."""
         try:
-            while (answer := await call.answers.get()) is not None:
-                message = b"".join(answer)
+            while (response := await call.answers.get()) is not None:
+                message = b"".join(response)
                 await context.write(message)
                 if call.has_drained(len(message)) and call.is_active:
                     handler.on_drain()

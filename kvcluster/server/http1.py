@@ -8,7 +8,7 @@ aiohttp and the handlers are imported when the first HTTP/1.1 connection arrives
 them. The import takes up to a second; it runs on a thread while the connection waits. --listen-metrics-urls serves the same
 without the gateway: `Http1(…, serves_gateway=False)`.
 
-pages.py decides which requests are refused because a web page may have sent them.
+origin_check.py decides which requests are rejected because a web page may have sent them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Any, cast
 from kvcluster.process.listening import open_files_limit
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
-from kvcluster.server.pages import PageRules
+from kvcluster.server.origin_check import PageRules
 from kvcluster.wire import Methods
 
 FIRST_REQUEST_S = 30.0
@@ -128,9 +128,9 @@ class Http1:
         from kvcluster.server.gateway import plain
 
         self._stop_timer(request.protocol)
-        refusal = self._pages.refuse(request)
-        if refusal is not None:
-            return plain(*refusal)
+        rejection = self._pages.reject(request)
+        if rejection is not None:
+            return plain(*rejection)
         cors = self._pages.cors_headers(request)
         if request.method == "OPTIONS":
             return web.Response(headers=cors)

@@ -14,7 +14,7 @@ from typing import Any
 
 from kvcluster.configuration.config import find_socket_path, is_https, parse_url
 from kvcluster.errors import ConfigError
-from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, RefusingPods, is_unix_socket, listen_tcp, serve_tcp
+from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, PeerCredFilter, is_unix_socket, listen_tcp, serve_tcp
 from kvcluster.process.paced_tls import PacedTls
 from kvcluster.process.tasks import Tasks
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
@@ -22,7 +22,7 @@ from kvcluster.security.tls import ServerTls
 from kvcluster.server.connections import SNIFF_S, ClientPort
 from kvcluster.server.driver import Driver
 from kvcluster.server.http1 import Http1
-from kvcluster.server.pages import PageRules
+from kvcluster.server.origin_check import PageRules
 from kvcluster.wire import WireLimits
 
 log = logging.getLogger(__name__)
@@ -220,7 +220,7 @@ class ClientListener:
         url = url_of(listening, "https" if is_tls else "http")
         if is_unix_socket(listening):
             self._socket_paths.append(listening.getsockname())
-            build = partial(RefusingPods, factory)
+            build = partial(PeerCredFilter, factory)
             self._servers.append(await self._loop.create_unix_server(build, sock=listening, backlog=BACKLOG))
             return url
         context = self._tls.context if is_tls and self._tls is not None else None

@@ -17,7 +17,7 @@ from kvcluster.peer import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
-from kvcluster.timing.durations import DISK_LIMITS_S, Durations
+from kvcluster.timing.histogram import DISK_LIMITS_S, Durations
 from kvcluster.watch import State
 from kvcluster.wire import BIDI, UNARY, codes
 

@@ -8,12 +8,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from kvcluster.configuration.config import ServerConfig
-from kvcluster.disk import find_snapshot
 from kvcluster.errors import ConfigError, CorruptSnapshotError
 from kvcluster.member import convert_backup, export_snapshot
 from kvcluster.raft import ConfState, HardState, Snapshot
-from kvcluster.server.data_folder import DataFolder
+from kvcluster.server.data_dir import DataDir
 from kvcluster.server.server import build_member_config
+from kvcluster.wal import find_snapshot
 
 HASH_BYTES = 32
 SECTOR_BYTES = 512
@@ -21,7 +21,7 @@ SECTOR_BYTES = 512
 
 
 def check_hash(file: bytes, *, skip: bool = False) -> bytes:
-    """Returns the database in a file that `snapshot save` wrote, or of a snapshot in a data folder. Raises CorruptSnapshotError.
+    """Returns the database in a file that `snapshot save` wrote, or of a snapshot in a data directory. Raises CorruptSnapshotError.
 
     skip: do not compare its hash, and accept a database without one, such as a copy of etcd's file `db`.
     """
@@ -44,7 +44,7 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
     """Creates `config.data_dir` with the data of the member `config.name`. Call it for each member, with the same database.
 
     bump_revision: how much to raise the store's revision, see convert_backup.
-    Raises ConfigError, CorruptSnapshotError, OSError; then there is no folder.
+    Raises ConfigError, CorruptSnapshotError, OSError; then there is no directory.
     """
     config.validate()
     target = Path(config.data_dir)
@@ -54,21 +54,21 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
     state = convert_backup(database, member.members, bump_revision)
     unfinished = target.with_name(f"{target.name}.unfinished")
     _remove(unfinished)
-    folder = DataFolder(replace(config, data_dir=str(unfinished)))
+    directory = DataDir(replace(config, data_dir=str(unfinished)))
     try:
-        log = folder.open_log(member)
+        log = directory.open_log(member)
         log.apply_snapshot(Snapshot(1, 1, ConfState(tuple(sorted(record.id for record in member.members))), state))
         log.set_hard_state(HardState(term=1, commit=1))
         log.sync()
-        folder.rename(target)
+        directory.rename(target)
     finally:
-        folder.close()
+        directory.close()
         _remove(unfinished)
 
 
-def _remove(folder: Path) -> None:
+def _remove(directory: Path) -> None:
     """Removes the data of a member, if it is there."""
-    if folder.exists():
-        for file in folder.iterdir():
+    if directory.exists():
+        for file in directory.iterdir():
             file.unlink()
-        folder.rmdir()
+        directory.rmdir()

@@ -4,7 +4,7 @@
     ready: a leader is known, and the cluster has this member's name and client URLs
     stop:  hand the leadership over, accept no connections, fail everything that waits with "server stopped", close the sockets
 
-Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_folder.py.
+Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import AuthOptions, RpcServices
 from kvcluster.security.tls import ServerTls, build_peer_client_context
 from kvcluster.server.connections import ClientPort
-from kvcluster.server.data_folder import DataFolder
+from kvcluster.server.data_dir import DataDir
 from kvcluster.server.driver import Driver
 from kvcluster.server.joining import build_joining_config, common_fields, describe_membership
 from kvcluster.server.listener import ClientListener, bind, bind_url, max_message_bytes, remove_file, url_of
-from kvcluster.server.pages import PageRules, host_names
+from kvcluster.server.origin_check import PageRules, host_names
 
 HAND_OVER_S = 0.5
 """How long a stopping leader waits until another member leads; the whole process has less than two seconds to end."""
@@ -58,7 +58,7 @@ class Server:
         self.config = config
         self.client_url = ""
         self._driver: Driver | None = None
-        self._folder: DataFolder | None = None
+        self._directory: DataDir | None = None
         self._listener: ClientListener | None = None
         self._grpcio: object | None = None
         self._client_tls: ServerTls | None = None
@@ -81,7 +81,7 @@ class Server:
 
     @property
     def failed(self) -> asyncio.Future[None]:
-        """Gets the error that ended the server: another member refuses it (PeerRefusedError), or a bug. `stop` cancels it, so
+        """Gets the error that ended the server: another member rejects it (PeerRejectedError), or a bug. `stop` cancels it, so
         await it with asyncio.shield."""
         return self.driver.failed
 
@@ -122,8 +122,8 @@ class Server:
         self.client_url = urls[0]
         incarnation = int.from_bytes(os.urandom(8), "big") >> 1  # importing `secrets` would load random and OpenSSL
         client_urls = config.advertise_client_urls or urls
-        folder = self._folder = DataFolder(config) if config.data_dir else None
-        member_config = folder.find_config(client_urls, incarnation) if folder else None
+        directory = self._directory = DataDir(config) if config.data_dir else None
+        member_config = directory.find_config(client_urls, incarnation) if directory else None
         if member_config is None and config.initial_cluster_state == "existing":
             member_config = await build_joining_config(
                 config, client_urls, incarnation, self._peer_context, self._peer_secret
@@ -131,8 +131,8 @@ class Server:
         elif member_config is None:
             member_config = build_member_config(config, client_urls, incarnation)
         storage: LogStorage
-        if folder is not None:
-            storage = folder.open_log(member_config)
+        if directory is not None:
+            storage = directory.open_log(member_config)
             if config.force_new_cluster:
                 remove_other_members(member_config, storage)
         else:
@@ -140,7 +140,7 @@ class Server:
             storage = MemoryStorage(voters)
         member = Member(member_config, storage)
         self._driver = Driver(member, storage, tick_s=member_config.tick_ms / 1000)
-        await self._start_peers(member_config, folder.log_id if folder else incarnation)
+        await self._start_peers(member_config, directory.log_id if directory else incarnation)
         services = RpcServices(
             self.member,
             max_txn_ops=config.max_txn_ops,
@@ -223,7 +223,7 @@ class Server:
             self._peers.set_peers(_addresses(member.members()), member.membership.removed)
 
     async def _campaign_first(self, peers: TcpPeerTransport, others: list[int]) -> None:
-        """In a new cluster the first member campaigns as soon as it is connected to a majority, instead of waiting for an
+        """In a new cluster the first member campaigns as soon as it is connected to a quorum, instead of waiting for an
         election timeout."""
         missing = (len(others) + 1) // 2
         connecting = [asyncio.ensure_future(peers.met(id)) for id in others]
@@ -289,8 +289,8 @@ class Server:
             await self._listener.stop()
         if self._grpcio is not None:
             await self._grpcio.stop()  # type: ignore[attr-defined]
-        if self._folder is not None:
+        if self._directory is not None:
             if self._driver is not None and self._driver.disk is not None:
                 await self._driver.disk.stop()
-            self._folder.close()
-            self._folder = None
+            self._directory.close()
+            self._directory = None

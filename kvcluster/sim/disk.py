@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from random import Random
 from typing import Any
 
-from kvcluster.disk import SECTOR_BYTES
+from kvcluster.wal import SECTOR_BYTES
 
 
 class Disk:
-    """Implements kvcluster.disk.Files in memory.
+    """Implements kvcluster.wal.Files in memory.
 
     sync_steps: how long a sync takes, also again after `repair`. is_full: writes fail, after a part of the data. is_broken: syncs
     fail.

@@ -32,7 +32,7 @@ class Site(Protocol):
 
     def change_members(self, id: int, *, is_learner: bool) -> None:
         """Promotes a member if it is a learner, removes it if there are more members than at the beginning, and otherwise adds
-        another one. Nothing happens where etcd would refuse that."""
+        another one. Nothing happens where etcd would reject that."""
 
 
 Fault = Callable[[Site, Random, Host], None]

@@ -16,12 +16,12 @@ from contextlib import suppress
 from dataclasses import replace
 from enum import IntEnum
 
-from kvcluster.disk import DiskStorage
 from kvcluster.errors import EtcdError
 from kvcluster.member import LeaseAnswer, Member, MemberConfig, MemberRecord, MembershipChange, PeerMessage, membership
 from kvcluster.raft import Entry, Message, MessageType, Ready
 from kvcluster.sim.disk import Disk
 from kvcluster.sim.history import ChangeHistory, MemberStory, Violation, decode_changes
+from kvcluster.wal import DiskStorage
 from kvcluster.watch import Subscription
 
 EVERYTHING = b"\0"
@@ -227,7 +227,7 @@ def build_record(id: int) -> MemberRecord:
 def change_members(leader: Member, id: int, *, size: int, is_learner: bool, is_up: Callable[[int], bool]) -> None:
     """Promotes member `id` if it is a learner, removes it if there are more than `size` members, and otherwise adds a new one.
 
-    is_learner: whether the new one begins as a learner. Nothing happens where etcd refuses the change.
+    is_learner: whether the new one begins as a learner. Nothing happens where etcd rejects the change.
     """
     known = leader.membership
     names = {record.id: record.name for record in leader.members() if record.name}

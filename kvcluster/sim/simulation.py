@@ -60,7 +60,7 @@ class Report:
     elections: int
     revision: int
     acknowledged: int
-    refused: int
+    rejected: int
     unknown: int
     faults: int
     messages: int
@@ -69,7 +69,7 @@ class Report:
     def __str__(self) -> str:
         return (
             f"seed {self.seed}: {self.steps} steps, {self.faults} faults, {self.elections} leaders, "
-            f"revision {self.revision}, calls {self.acknowledged} acknowledged {self.refused} refused "
+            f"revision {self.revision}, calls {self.acknowledged} acknowledged {self.rejected} rejected "
             f"{self.unknown} unknown, {self.messages} messages, trace {self.trace_hash[:16]}"
         )
 
@@ -145,7 +145,7 @@ class Simulation:
             elections=self.election_safety.elections,
             revision=self.history.last_revision,
             acknowledged=self.workload.acknowledged,
-            refused=self.workload.refused,
+            rejected=self.workload.rejected,
             unknown=self.workload.unknown,
             faults=self.faults.count,
             messages=self.network.sent,
@@ -237,7 +237,7 @@ class Simulation:
         raise Violation(f"{otherwise}, {self.options.calm_steps} steps after the last fault")
 
     def _stop_removed(self) -> None:
-        """Stops removed members that have not received their removal, as in a real cluster, where the others refuse their
+        """Stops removed members that have not received their removal, as in a real cluster, where the others reject their
         connections and give the reason."""
         for id, host in self.hosts.items():
             if id not in self._ids:

@@ -69,7 +69,7 @@ class Client:
 
 
 class Workload:
-    """Runs all clients, and counts acknowledged, refused and unanswered calls."""
+    """Runs all clients, and counts acknowledged, rejected and unanswered calls."""
 
     def __init__(
         self, random: Random, options: WorkloadOptions, gate: Gate, checker: Linearizability, lease_ends: LeaseEnds
@@ -82,7 +82,7 @@ class Workload:
         self._clients = [Client(n, gate.ids[n % len(gate.ids)]) for n in range(options.clients)]
         self._kinds = [kind for kind, _ in options.weights]
         self._weights = [weight for _, weight in options.weights]
-        self.acknowledged = self.refused = self.unknown = 0
+        self.acknowledged = self.rejected = self.unknown = 0
 
     @property
     def is_idle(self) -> bool:
@@ -215,7 +215,7 @@ class Workload:
         client.pending = None
         operation.error = error
         if error is not None:
-            self.refused += 1
+            self.rejected += 1
             client.member = self._random.choice(self._gate.ids)
             return
         self.acknowledged += 1

@@ -1,6 +1,6 @@
 """Time. Each module can be used on its own.
 
 clock            injectable clocks, and pauses between attempts
-steerable_clock  a clock that tests control
-durations        counts of durations, for metrics
+virtual_clock    a clock that tests control
+histogram        counts of durations, for metrics
 """

@@ -78,8 +78,8 @@ async def pause_follower(site: Site) -> None:
         await site.progress.more(site.others(follower))
 
 
-async def pause_majority(site: Site) -> None:
-    """Without a majority nothing can be written, and nothing may be acknowledged that is lost afterwards."""
+async def pause_quorum(site: Site) -> None:
+    """Without a quorum nothing can be written, and nothing may be acknowledged that is lost afterwards."""
     async with site.paused(*site.others(await site.cluster.wait_leader())):
         await asyncio.sleep(ELECTION_S)
 
@@ -123,7 +123,7 @@ FAULTS: dict[str, Fault] = {
     "pause a follower": pause_follower,
     "let the leader flicker": flicker,
     "move the leader": move_leader,
-    "pause a majority": pause_majority,
+    "pause a quorum": pause_quorum,
 }
 
 DISK_FAULTS = FAULTS | {"kill all members": kill_all}

@@ -173,7 +173,7 @@ class Observer:
                         await self._watch(client)
                         newest = self._history.last_revision
                         self.last_revision = self._random.randint(max(1, newest - MAX_REPLAY), newest)
-            except FAILURES:  # a new member refuses watches until it is a voter
+            except FAILURES:  # a new member rejects watches until it is a voter
                 await asyncio.sleep(RETRY_S)
 
     async def _watch(self, client: RemoteClient) -> None:

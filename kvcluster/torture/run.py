@@ -51,12 +51,12 @@ async def torture(
     say: called with a line per round. disks: the members keep their data on disk, and can all be killed at once. Raises Violation
     with the last lines of the members' logs.
     """
-    with TemporaryDirectory(prefix="kvcluster-torture-") as folder:
+    with TemporaryDirectory(prefix="kvcluster-torture-") as directory:
         async with ProcessCluster(
             members=3,
             base_port=0,
-            state_dir=Path(folder) / "state",
-            data_dir=Path(folder) / "data" if disks else None,
+            state_dir=Path(directory) / "state",
+            data_dir=Path(directory) / "data" if disks else None,
             serve_args=SERVE_ARGS,
         ) as cluster:
             try:

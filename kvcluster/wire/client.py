@@ -250,9 +250,9 @@ class ClientConnection(Handler):
                 stream.end = None
                 self.http2.outbox.end(stream)
         if self.is_leaving:
-            self._refuse_waiting()
+            self._reject_waiting()
 
-    def _refuse_waiting(self) -> None:
+    def _reject_waiting(self) -> None:
         while self._waiting:
             stream = next(iter(self._waiting))
             self._forget_waiting(stream)
@@ -276,7 +276,7 @@ class ClientConnection(Handler):
         for stream in list(self.http2.streams.values()):
             self.http2.forget(stream)
             stream._finish(Outcome(codes.UNAVAILABLE, text))
-        self._refuse_waiting()
+        self._reject_waiting()
 
     # ---- http2.Handler ----
 
@@ -354,7 +354,7 @@ class ClientConnection(Handler):
         for stream in [stream for id, stream in self.http2.streams.items() if id > last_stream_id]:
             self.http2.forget(stream)
             stream._finish(Outcome(codes.UNAVAILABLE, f"the server is going away: {text}", was_sent=False))
-        self._refuse_waiting()
+        self._reject_waiting()
 
 
 def _text(status: bytes) -> str:

@@ -11,8 +11,8 @@ class WireLimits:
 
     max_message_bytes: a larger gRPC message ends its call with RESOURCE_EXHAUSTED (etcd: 1.5 MiB + 512 KiB).
     connection_window_bytes, stream_window_bytes: the peer may send this much before it has to wait for a WINDOW_UPDATE.
-    max_concurrent_streams: further streams are refused, and the client may try them again.
-    max_queued_bytes: total size of the responses that wait because of flow control. Above it, new streams are refused, and these
+    max_concurrent_streams: further streams are rejected, and the client may try them again.
+    max_queued_bytes: total size of the responses that wait because of flow control. Above it, new streams are rejected, and these
         calls end with RESOURCE_EXHAUSTED: unary ones whose response would have to wait, and streams with many unread responses
         whose client sends a further request.
     max_header_list_bytes: a larger header block ends the connection.

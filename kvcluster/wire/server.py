@@ -35,7 +35,7 @@ _TOO_MUCH_WAITS: Final = encode_block(
     [*_HEAD_FIELDS, (b"grpc-status", b"%d" % codes.RESOURCE_EXHAUSTED), (b"grpc-message", _UNREAD.encode())]
 )
 MAX_STATUS_TEXT_BYTES: Final = 8 * 1024
-"""Longer texts are cut, because clients refuse much larger trailers."""
+"""Longer texts are cut, because clients reject much larger trailers."""
 
 
 @dataclass(frozen=True)
@@ -43,14 +43,14 @@ class Head:
     """The decoded headers of a request; cached, because clients repeat them.
 
     path: the name of a method, or b"" if no method can handle the request. The method is looked up for each request, because a
-    member serves more methods once it is no longer a learner. http_status: for requests that are not gRPC, else b"". refusal:
+    member serves more methods once it is no longer a learner. http_status: for requests that are not gRPC, else b"". rejection:
     (gRPC code, text) for invalid ones.
     """
 
     path: bytes
     metadata: Metadata = field(default_factory=dict)
     timeout_s: float | None = None
-    refusal: tuple[int, str] | None = None
+    rejection: tuple[int, str] | None = None
     http_status: bytes = b""
     is_malformed: bool = False
     calls: CallCount | None = None
@@ -254,7 +254,7 @@ class ServerConnection(Handler):
             if call.deadline_s is None and call.timeout_s is not None:
                 call.deadline_s = now_s + call.timeout_s
             elif call.deadline_s is not None and call.deadline_s <= now_s:
-                self._refuse(call, codes.DEADLINE_EXCEEDED, "context deadline exceeded")
+                self._reject(call, codes.DEADLINE_EXCEEDED, "context deadline exceeded")
 
     def forget_deadline(self, call: Call) -> None:
         self._timed.pop(call.id, None)
@@ -286,14 +286,14 @@ class ServerConnection(Handler):
         try:
             metadata = decode_metadata(headers)
         except ValueError as error:
-            return Head(b"", refusal=(codes.INTERNAL, str(error)))
+            return Head(b"", rejection=(codes.INTERNAL, str(error)))
         try:
             timeout = fields.get(b"grpc-timeout")
             timeout_s = None if timeout is None else parse_timeout(timeout)
         except ValueError as error:
-            return Head(b"", metadata, refusal=(codes.INTERNAL, f"malformed grpc-timeout: {error}"))
+            return Head(b"", metadata, rejection=(codes.INTERNAL, f"malformed grpc-timeout: {error}"))
         if path not in self._methods:
-            return Head(b"", metadata, refusal=(codes.UNIMPLEMENTED, _unknown(path, self._methods)))
+            return Head(b"", metadata, rejection=(codes.UNIMPLEMENTED, _unknown(path, self._methods)))
         calls = self._counts.find(path, str(metadata.get("client-api-version", "unknown")))
         return Head(path, metadata, timeout_s, calls=calls)
 
@@ -311,7 +311,7 @@ class ServerConnection(Handler):
             call._connection = None
             http2.reset(call, frames.REFUSED_STREAM)
         elif method is None:
-            self._refuse_head(call, head)
+            self._reject_head(call, head)
         else:
             if head.calls is not None:
                 head.calls.begun += 1
@@ -324,9 +324,9 @@ class ServerConnection(Handler):
             elif ended:
                 call.fail(codes.INTERNAL, "the request has no message")
 
-    def _refuse_head(self, call: Call, head: Head) -> None:
-        if head.refusal is not None:
-            call.fail(*head.refusal)
+    def _reject_head(self, call: Call, head: Head) -> None:
+        if head.rejection is not None:
+            call.fail(*head.rejection)
             return
         call._connection = None
         if head.is_malformed:
@@ -373,17 +373,17 @@ class ServerConnection(Handler):
         try:
             messages = stream.receive_data(data, self._limits.max_message_bytes) if data else ()
         except MessageTooLarge as excess:
-            self._refuse(stream, codes.RESOURCE_EXHAUSTED, str(excess))
+            self._reject(stream, codes.RESOURCE_EXHAUSTED, str(excess))
             return
         except CompressedMessage as compressed:
-            self._refuse(stream, codes.UNIMPLEMENTED, str(compressed))
+            self._reject(stream, codes.UNIMPLEMENTED, str(compressed))
             return
         try:
             if method.kind != BIDI:
                 self._receive_request(stream, method, messages, ended)
                 return
             if messages and stream.is_slow and self.http2.outbox.queued_bytes > self._limits.max_queued_bytes:
-                self._refuse(stream, codes.RESOURCE_EXHAUSTED, _UNREAD)
+                self._reject(stream, codes.RESOURCE_EXHAUSTED, _UNREAD)
                 return
             self.http2.taken += len(messages)
             for message in messages:
@@ -417,15 +417,15 @@ class ServerConnection(Handler):
         if call._handler is None:
             return
         if call.partial is not None:
-            self._refuse(call, codes.INTERNAL, "the stream ended within a message")
+            self._reject(call, codes.INTERNAL, "the stream ended within a message")
         else:
             call._handler.on_half_close()
 
     def _report(self, call: Call, error: Exception) -> None:
         self._on_bug(error)
-        self._refuse(call, codes.INTERNAL, f"internal error: {type(error).__name__}")
+        self._reject(call, codes.INTERNAL, f"internal error: {type(error).__name__}")
 
-    def _refuse(self, call: Call, code: int, text: str) -> None:
+    def _reject(self, call: Call, code: int, text: str) -> None:
         """Ends a call without involving its service."""
         handler = call._handler
         call.finish(code, text)

@@ -18,7 +18,7 @@ import pytest
 
 from apiserver.cluster import AsyncLocalCluster, write_kubeconfig
 from apiserver.server import Credentials
-from tests.programs import etcd_command, find_program
+from tests.processes import etcd_command, find_program
 from tests.waiting import WAIT_S
 
 NO_CREDENTIALS = Credentials()
@@ -34,15 +34,15 @@ class Kubectl:
     """Runs the real kubectl with a kubeconfig for `url`, and with a home directory of its own."""
 
     def __init__(
-        self, folder: Path, url: str, binary: str = "kubectl", credentials: Credentials = NO_CREDENTIALS
+        self, directory: Path, url: str, binary: str = "kubectl", credentials: Credentials = NO_CREDENTIALS
     ) -> None:
-        self.kubeconfig = folder / "kubeconfig"
+        self.kubeconfig = directory / "kubeconfig"
         write_kubeconfig(self.kubeconfig, url, credentials)
         found = find_program(binary)
         assert found, f"{binary} is not installed; `make test` installs it"
         self._binary = found
         kept = {name: os.environ[name] for name in ("PATH", "GOGC", "GOMEMLIMIT") if name in os.environ}
-        self._environment = {**kept, "HOME": str(folder), "KUBECONFIG": str(self.kubeconfig)}
+        self._environment = {**kept, "HOME": str(directory), "KUBECONFIG": str(self.kubeconfig)}
 
     async def start(self, *arguments: str, stdin: bytes | None = None) -> asyncio.subprocess.Process:
         return await asyncio.create_subprocess_exec(
@@ -78,8 +78,8 @@ class Kubectl:
 class Etcd:
     """A real etcd process. After kill(), start() continues with the same URL and data."""
 
-    def __init__(self, folder: Path) -> None:
-        self._command, self.url = etcd_command(folder / "etcd", "--unsafe-no-fsync")
+    def __init__(self, directory: Path) -> None:
+        self._command, self.url = etcd_command(directory / "etcd", "--unsafe-no-fsync")
 
     def start(self) -> None:
         self._process = subprocess.Popen(self._command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -97,10 +97,10 @@ class Etcd:
 
 
 @asynccontextmanager
-async def local_cluster(store: str, folder: Path, **options: object) -> AsyncIterator[AsyncLocalCluster]:
+async def local_cluster(store: str, directory: Path, **options: object) -> AsyncIterator[AsyncLocalCluster]:
     """A cluster whose store has "one" member or "three" members, or is a real "etcd"."""
     if store == "etcd":
-        with Etcd(folder) as etcd:
+        with Etcd(directory) as etcd:
             async with AsyncLocalCluster(etcd_servers=[etcd.url], **options) as cluster:
                 yield cluster
     else:

@@ -19,7 +19,7 @@
 
 The output is standard output followed by standard error. Before the comparison, each run of white space becomes one
 blank. `...` matches any text, also several lines (doctest's ELLIPSIS). A command without expected output may print
-anything; a line `-` alone means that it must print nothing. {ns} is the scenario's namespace, {dir} the folder
+anything; a line `-` alone means that it must print nothing. {ns} is the scenario's namespace, {dir} the directory
 `manifests`.
 """
 
@@ -54,11 +54,11 @@ class Scenario(NamedTuple):
     options: tuple[str, ...] = ()
 
 
-def load_scenarios(folder: str = "") -> dict[str, Scenario]:
-    """The scenarios of the scripts in a subfolder of `scripts`, by "file: title"."""
+def load_scenarios(directory: str = "") -> dict[str, Scenario]:
+    """The scenarios of the scripts in a subdirectory of `scripts`, by "file: title"."""
     return {
         f"{path.stem}: {scenario.title}": scenario
-        for path in sorted((SCRIPTS / folder).glob("*.txt"))
+        for path in sorted((SCRIPTS / directory).glob("*.txt"))
         for scenario in parse(path.read_text())
     }
 

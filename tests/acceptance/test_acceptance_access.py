@@ -48,16 +48,16 @@ async def test_whoami_and_can_i(admin: Kubectl):
     assert await admin("auth", "can-i", "*", "*") == "yes\n"
     listed = await admin("auth", "can-i", "--list")
     assert listed.splitlines()[1].split() == ["*.*", "[]", "[]", "[*]"]
-    refused = await admin.run("auth", "can-i", "delete", "nodes", "--as", "eve")
-    assert (refused.code, refused.out) == (1, "no\n")
+    rejected = await admin.run("auth", "can-i", "delete", "nodes", "--as", "eve")
+    assert (rejected.code, rejected.out) == (1, "no\n")
     whoami = json.loads(await admin("auth", "whoami", "-o", "json", "--as", "eve", "--as-group", "dev"))
     assert whoami["status"]["userInfo"] == {"username": "eve", "groups": ["dev", "system:authenticated"]}
 
 
 async def test_kubectl_creates_roles_and_bindings(admin: Kubectl):
-    refused = await admin.run("get", "pods", "--as", "ada")
-    assert refused.code == 1
-    assert refused.err == (
+    rejected = await admin.run("get", "pods", "--as", "ada")
+    assert rejected.code == 1
+    assert rejected.err == (
         'Error from server (Forbidden): pods is forbidden: User "ada" cannot list resource "pods" in API group "" in '
         'the namespace "default"\n'
     )

@@ -235,8 +235,8 @@ async def test_bad_requests_get_their_status_and_change_nothing(server, session)
     assert json.loads(body) == before
 
 
-async def test_a_body_of_100_mib_is_refused_before_it_is_read(server):
-    """With Content-Length the server can refuse at once; a chunked body is refused when it exceeds the limit."""
+async def test_a_body_of_100_mib_is_rejected_before_it_is_read(server):
+    """With Content-Length the server can reject at once; a chunked body is rejected when it exceeds the limit."""
     host, port = server.url.removeprefix("http://").split(":")
     for framing in (b"Content-Length: 104857600", b"Transfer-Encoding: chunked"):
         reader, writer = await asyncio.open_connection(host, int(port))

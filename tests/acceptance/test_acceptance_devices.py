@@ -95,7 +95,7 @@ def names_of(kube: LocalCluster, name: str) -> list[str]:
     return [each["device"] for each in devices_of(kube, name)]
 
 
-def refusal(kube: LocalCluster, name: str) -> str:
+def rejection(kube: LocalCluster, name: str) -> str:
     """Why a pod cannot be placed."""
     pod = kube.wait(f"pod/{name}", "PodScheduled=False")
     return pod["status"]["conditions"][0]["message"]
@@ -148,7 +148,7 @@ def test_pods_share_the_capacity_of_a_device(kube: LocalCluster):
         (device,) = devices_of(kube, create(kube, {"camera": exactly("camera", capacity=capacity)}))
         assert device["consumedCapacity"] == {"bandwidth": bandwidth}
     assert names_of(kube, create(kube, {"camera": exactly("camera")})) == ["front"]  # with the default, 1G
-    assert "cannot allocate all claims" in refusal(kube, create(kube, {"camera": exactly("camera")}))
+    assert "cannot allocate all claims" in rejection(kube, create(kube, {"camera": exactly("camera")}))
 
 
 def test_pods_share_a_claim(kube: LocalCluster):
@@ -215,7 +215,7 @@ def test_important_pods_take_the_devices_of_a_device_plugin(kube: LocalCluster):
     kube.apply(build_old_pod("first", 5))
     kube.wait("pod/first", "Running")
     kube.apply(build_old_pod("second", 5))
-    assert "1 Insufficient nvidia.com/gpu" in refusal(kube, "second")
+    assert "1 Insufficient nvidia.com/gpu" in rejection(kube, "second")
     kube.apply(build_old_pod("important", 5, "high"))
     kube.wait("pod/important", "Running")
     assert kube.get("pod/first") is None
@@ -228,7 +228,7 @@ def test_important_pods_wait_for_devices_of_claims(kube: LocalCluster):
     kube.apply(build_old_pod("first", 5))
     kube.wait("pod/first", "Running")
     kube.apply(build_old_pod("important", 5, "high"))
-    assert "1 Preemption is not helpful for scheduling" in refusal(kube, "important")
+    assert "1 Preemption is not helpful for scheduling" in rejection(kube, "important")
 
 
 def test_devices_in_the_network(kube: LocalCluster):
@@ -236,7 +236,7 @@ def test_devices_in_the_network(kube: LocalCluster):
     kube.node("node-0").devices(DISKS)
     names = [create(kube, {"disk": exactly("disk")}) for _ in range(2)]
     assert sorted(names_of(kube, names[0]) + names_of(kube, names[1])) == ["disk-0", "disk-1"]
-    assert "cannot allocate all claims" in refusal(kube, create(kube, {"disk": exactly("disk")}))
+    assert "cannot allocate all claims" in rejection(kube, create(kube, {"disk": exactly("disk")}))
 
 
 def test_a_device_that_has_to_be_prepared(kube: LocalCluster):
@@ -261,7 +261,7 @@ def test_a_pod_waits_for_a_device_that_cannot_be_prepared(kube: LocalCluster):
 @pytest.mark.kube(nodes=1, devices=())
 def test_a_pod_runs_when_a_node_with_gpus_joins(kube: LocalCluster):
     name = create(kube, {"gpu": exactly()})
-    assert "device class gpu.nvidia.com does not exist" in refusal(kube, name)
+    assert "device class gpu.nvidia.com does not exist" in rejection(kube, name)
     kube.add_node("large").devices("h100")
     assert devices_of(kube, name)[0]["pool"] == "large"
 

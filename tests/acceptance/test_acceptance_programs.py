@@ -19,7 +19,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import is_ready
 from tests.conformance import fetch
-from tests.programs import kubectl_command, run_process
+from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # the first run downloads up to 100 MB for each program
@@ -50,9 +50,9 @@ def kube() -> Iterator[LocalCluster]:
         yield kube
 
 
-def run(folder: Path, *command: str) -> str:
+def run(directory: Path, *command: str) -> str:
     """Runs a command that must succeed, and returns its output."""
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=WAIT_S)
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=WAIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -99,8 +99,10 @@ def test_a_notebook_server_of_jupyterhub_keeps_its_files(install, kube):
     headers: dict[str, str] = {}
 
     def ask(method: str, path: str, **body: object) -> bytes:
-        with urlopen(Request(url + path, json.dumps(body).encode(), headers, method=method), timeout=WAIT_S) as answer:
-            return answer.read()
+        with urlopen(
+            Request(url + path, json.dumps(body).encode(), headers, method=method), timeout=WAIT_S
+        ) as response:
+            return response.read()
 
     def start_server() -> None:
         ask("POST", "/hub/api/users/ada/server")

@@ -12,7 +12,7 @@ import pytest
 from tests.acceptance.conftest import Kubectl
 from tests.acceptance.player import ONLY, Progress, play_all
 from tests.acceptance.script import load_scenarios
-from tests.programs import find_program
+from tests.processes import find_program
 
 SCENARIOS = load_scenarios()
 

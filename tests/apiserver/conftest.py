@@ -23,7 +23,7 @@ from tests.clocks import ManualTimerClock
 Pairs = Iterable[tuple[str, str]]
 
 
-class Refusal(NamedTuple):
+class Rejection(NamedTuple):
     """An error response."""
 
     status: int
@@ -72,7 +72,7 @@ class FaultyApi:
     """A transport to an API server that can inject faults.
 
     requests: the "METHOD path" of each request; watches have the method WATCH, or LIST+WATCH if they send the existing objects
-    first. streams_lists: False imitates an old server, which refuses LIST+WATCH. hangs: whether requests get no answer.
+    first. streams_lists: False imitates an old server, which rejects LIST+WATCH. hangs: whether requests get no answer.
     url: for clients with a socket.
     """
 
@@ -155,7 +155,7 @@ class FaultyApi:
             await asyncio.Event().wait()
         failure = self._find_failure(f"{method} {path}")
         if failure is not None:
-            return Refusal(failure[1].code, failure[2], json.dumps(failure[1].to_status()).encode())
+            return Rejection(failure[1].code, failure[2], json.dumps(failure[1].to_status()).encode())
         for each in [each for each in self._overtaking if each[0] in f"{method} {path}"][:1]:
             self._overtaking.remove(each)
             await each[1]()

@@ -90,18 +90,18 @@ async def _field_manager(prober: Prober) -> bool:
 async def _force(prober: Prober) -> bool:
     path, body = f"{MAPS}/forced", _map("forced", k="1")
     await prober.request("PATCH", path, body, type=APPLY, fieldManager="one")
-    refused = await prober.request("PATCH", path, _map("forced", k="2"), type=APPLY, fieldManager="two")
+    rejected = await prober.request("PATCH", path, _map("forced", k="2"), type=APPLY, fieldManager="two")
     forced = await prober.request("PATCH", path, _map("forced", k="2"), type=APPLY, fieldManager="two", force="true")
     await prober.request("DELETE", path)
-    return refused.status == 409 and forced.status == 200
+    return rejected.status == 409 and forced.status == 200
 
 
 async def _field_validation(prober: Prober) -> bool:
-    refused = await prober.request("POST", MAPS, {**_map("strict"), "bogus": 1}, fieldValidation="Strict")
+    rejected = await prober.request("POST", MAPS, {**_map("strict"), "bogus": 1}, fieldValidation="Strict")
     accepted = await prober.request(
         "POST", MAPS, {**_map("strict"), "bogus": 1}, fieldValidation="Ignore", dryRun="All"
     )
-    return refused.status == 400 and accepted.status == 201
+    return rejected.status == 400 and accepted.status == 201
 
 
 async def _grace(prober: Prober) -> bool:
@@ -120,8 +120,8 @@ async def _propagation(prober: Prober) -> bool:
 
 
 async def _preconditions(prober: Prober) -> bool:
-    refused = await prober.request("DELETE", f"{MAPS}/a", {"preconditions": {"uid": "another"}})
-    return refused.status == 409
+    rejected = await prober.request("DELETE", f"{MAPS}/a", {"preconditions": {"uid": "another"}})
+    return rejected.status == 409
 
 
 async def _partial(prober: Prober) -> bool:

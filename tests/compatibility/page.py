@@ -26,7 +26,7 @@ REASONS = {
     "pods/attach": "nothing runs in simulated nodes",
     "pods/portforward": "nothing listens in simulated nodes",
     "shardSelector (alpha)": "off by default in Kubernetes, and ignored there, too",
-    "application/cbor (alpha)": "off by default in Kubernetes, refused there, too",
+    "application/cbor (alpha)": "off by default in Kubernetes, rejected there, too",
 }
 """Why something is not supported."""
 

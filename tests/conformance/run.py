@@ -39,7 +39,7 @@ def command_of(suite: Suite, urls: list[str], junit: Path, extra: list[str]) -> 
         **{name: value.format(**values) for name, value in suite.environment},
     }
     if suite.source == "npm":
-        environment["NODE_PATH"] = str(fetch.folder_of(suite) / "node_modules")
+        environment["NODE_PATH"] = str(fetch.dir_of(suite) / "node_modules")
         reporter = ["--test-reporter=junit", f"--test-reporter-destination={junit}"]
         return ["node", "--test", *reporter, *suite.tests], environment
     environment["PYTHONPATH"] = str(fetch.SMOKE)
@@ -53,13 +53,13 @@ def command_of(suite: Suite, urls: list[str], junit: Path, extra: list[str]) -> 
 def run_inside(suite: Suite, kind: str, junit: Path, extra: list[str]) -> None:
     """Starts the servers, runs the suite and stops the servers. Raises RuntimeError if they do not start."""
     servers.raise_loopback()
-    folder = junit.parent
-    with servers.serving(kind, suite.members, folder) as urls, servers.etcdctl_at(suite.etcdctl_path):
+    directory = junit.parent
+    with servers.serving(kind, suite.members, directory) as urls, servers.etcdctl_at(suite.etcdctl_path):
         command, environment = command_of(suite, urls, junit, extra)
-        with (folder / f"{junit.stem}.log").open("w") as log:
+        with (directory / f"{junit.stem}.log").open("w") as log:
             try:
                 subprocess.run(
-                    command, cwd=fetch.work_folder(suite), env=environment, stdout=log, stderr=subprocess.STDOUT,
+                    command, cwd=fetch.work_dir(suite), env=environment, stdout=log, stderr=subprocess.STDOUT,
                     stdin=subprocess.DEVNULL, timeout=SUITE_TIMEOUT_S, check=False,
                 )  # fmt: skip
             except subprocess.TimeoutExpired:
@@ -68,9 +68,9 @@ def run_inside(suite: Suite, kind: str, junit: Path, extra: list[str]) -> None:
 
 def run_once(suite: Suite, kind: str, name: str, extra: list[str]) -> dict[str, outcomes.Outcome]:
     """Runs a suite in a new namespace if the system allows it, and returns the outcome of each test. name: of the log files."""
-    folder = fetch.folder_of(suite) / "runs"
-    folder.mkdir(exist_ok=True)
-    junit = folder / f"{name}.xml"
+    directory = fetch.dir_of(suite) / "runs"
+    directory.mkdir(exist_ok=True)
+    junit = directory / f"{name}.xml"
     junit.unlink(missing_ok=True)
     inside = [sys.executable, "-m", "tests.conformance.run", INSIDE, suite.key, kind, str(junit), *extra]
     subprocess.run([*servers.namespace_prefix(), *inside], cwd=fetch.ROOT, check=False)

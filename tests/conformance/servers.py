@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.programs import find_bundled
+from tests.processes import find_bundled
 
 PORTS = (2379, 22379, 32379)
 """For clients; the port for peers is the next one."""
@@ -121,12 +121,12 @@ def etcdctl_at(path: str) -> Iterator[None]:
     if not path or place.exists() or binary is None:
         yield
         return
-    is_new_folder = not place.parent.exists()
+    is_new_dir = not place.parent.exists()
     place.parent.mkdir(parents=True, exist_ok=True)
     place.symlink_to(binary)
     try:
         yield
     finally:
         place.unlink()
-        if is_new_folder:
+        if is_new_dir:
             place.parent.rmdir()

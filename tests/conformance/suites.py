@@ -38,7 +38,7 @@ class Suite(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name of its folder."""
+        """The name of its directory."""
         return "".join(letter if letter.isalnum() else "-" for letter in self.name).strip("-")
 
     @property

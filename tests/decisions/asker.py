@@ -63,18 +63,18 @@ class Asker:
         self._served = await discover(self._client)
         namespace = await self._client.get("namespaces", self._namespace)
         self._started = datetime.fromisoformat(namespace["metadata"]["creationTimestamp"])
-        answers = []
+        responses = []
         try:
             for step in question.steps:
                 self._answer = []
                 await self._do(self._fill_in(step.command))
-                answers.append(self._answer)
+                responses.append(self._answer)
         finally:
             self._client.on_warning = None
             for served, name in self._others:
                 with suppress(StatusError):
                     await self._client.delete(served.name, name)
-        return answers
+        return responses
 
     async def _do(self, command: str) -> None:
         words, brace, content = command.partition(" {")

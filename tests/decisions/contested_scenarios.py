@@ -1,4 +1,4 @@
-"""Scenarios in which a name is used again, two objects want the same thing, or what was refused becomes possible later."""
+"""Scenarios in which a name is used again, two objects want the same thing, or what was rejected becomes possible later."""
 
 from __future__ import annotations
 
@@ -151,7 +151,7 @@ async def claim_in_use(player: Player) -> None:
 
 
 async def raised_quota(player: Player) -> None:
-    """A quota refuses pods of a ReplicaSet until somebody raises it."""
+    """A quota rejects pods of a ReplicaSet until somebody raises it."""
     await _create(player, "resourcequotas", "pods", spec={"hard": {"pods": "1"}})
     await player.until("resourcequotas", "pods", lambda quota: (quota.get("status") or {}).get("hard"))
     await _create_workload(player, REPLICA_SETS, replicas=3)

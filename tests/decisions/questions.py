@@ -18,7 +18,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from pathlib import Path
 
-FOLDER = Path(__file__).parent / "questions"
+DIR = Path(__file__).parent / "questions"
 
 
 @dataclass
@@ -70,7 +70,7 @@ def load() -> dict[str, Question]:
     """All questions by their names."""
     return {
         f"{path.stem}-{number}": question
-        for path in sorted(FOLDER.glob("*.txt"))
+        for path in sorted(DIR.glob("*.txt"))
         for number, question in enumerate(parse(path.read_text()))
     }
 
@@ -78,9 +78,9 @@ def load() -> dict[str, Question]:
 def save(name: str, answers: list[list[str]]) -> None:
     """Replaces what Kubernetes answers to this question."""
     stem, _, number = name.partition("-")
-    path = FOLDER / f"{stem}.txt"
+    path = DIR / f"{stem}.txt"
     lines = path.read_text().splitlines()
     steps = parse(path.read_text())[int(number)].steps
-    for step, answer in reversed(list(zip(steps, answers, strict=True))):
-        lines[step.end : step.end + len(step.theirs)] = [f"> {line}" for line in answer]
+    for step, response in reversed(list(zip(steps, answers, strict=True))):
+        lines[step.end : step.end + len(step.theirs)] = [f"> {line}" for line in response]
     path.write_text("\n".join(lines) + "\n")

@@ -101,7 +101,7 @@ async def too_large(player: Player) -> None:
     await player.wait(2.0)
 
 
-async def refused_pods(player: Player) -> None:
+async def rejected_pods(player: Player) -> None:
     """The pods of a ReplicaSet need a service account that does not exist."""
     await player.create("""
         apiVersion: apps/v1
@@ -260,7 +260,7 @@ async def smaller_job(player: Player) -> None:
 
 Scenario = Callable[[Player], Awaitable[None]]
 SCENARIOS: tuple[Scenario, ...] = (
-    replaced_set, restarting_job, paused_rollout, still_paused, too_large, refused_pods, silent_node, released_volumes,
+    replaced_set, restarting_job, paused_rollout, still_paused, too_large, rejected_pods, silent_node, released_volumes,
     named_ports, job_with_failures, budget_of_adopted_pods, shrunk_job, job_after_its_first_success, mistaken_owners,
     undone_rollout, two_writers, smaller_job, *CONTESTED,
 )  # fmt: skip

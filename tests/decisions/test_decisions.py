@@ -12,7 +12,7 @@ from functools import cache
 import pytest
 
 from apiserver.cluster import AsyncLocalCluster
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.decisions.asker import Asker
 from tests.decisions.player import Player
 from tests.decisions.questions import Question, load
@@ -29,7 +29,7 @@ REMEMBERED = (silent_node, job_with_failures)
 """Here, Kubernetes too decides by what only the running controllers know: since when a node is silent, and that a deleted pod had
 failed."""
 QUESTIONS = load()
-CLOCK = SteerableClock("manual")
+CLOCK = VirtualClock("manual")
 CONTROLLERS = "kube-controller-manager"
 PAUSE_S = 2.0
 SEED = int(os.environ.get("DECISIONS_SEED") or random.randrange(1_000_000))
@@ -119,7 +119,7 @@ def test_new_controllers_come_to_the_same_end(
 
 
 def transcript(question: Question, answers: Iterable[list[str]]) -> list[str]:
-    return [line for step, answer in zip(question.steps, answers, strict=True) for line in (step.command, *answer)]
+    return [line for step, response in zip(question.steps, answers, strict=True) for line in (step.command, *response)]
 
 
 @pytest.mark.parametrize("name", QUESTIONS)

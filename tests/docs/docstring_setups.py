@@ -42,7 +42,7 @@ async with aiohttp.request("PATCH", url, json=site, headers={"Content-Type": "ap
 TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 
 SETUPS = {
-    "apiserver.cluster.threaded": SITE,
+    "apiserver.cluster.sync": SITE,
     "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",
     "apiserver.diagnosis.history": CLUSTER,
     "apiserver.nodes.simulated.device_handle": CLUSTER,
@@ -61,10 +61,10 @@ peer.open({"streamtype": "stdout"})
 data = peer.take_output()
 """,
     "apiserver.scheduler.simulation": POD + "nodes, pods = [{'metadata': {'name': 'node-0'}}], [pod]",
-    "apiserver.server.traffic": CLUSTER + "server, clock = cluster._api_server, cluster._clock",
-    "apiserver.server.traffic.faults": CLUSTER,
-    "apiserver.server.traffic.journal": CLUSTER + SITE + APPLY_OVER_HTTP,
-    "apiserver.server.traffic.rules": CLUSTER,
+    "apiserver.server.fault_injection": CLUSTER + "server, clock = cluster._api_server, cluster._clock",
+    "apiserver.server.fault_injection.faults": CLUSTER,
+    "apiserver.server.fault_injection.request_log": CLUSTER + SITE + APPLY_OVER_HTTP,
+    "apiserver.server.fault_injection.rules": CLUSTER,
     "kvcluster": ETCD,
     "kvcluster.client": ETCD,
     "kvcluster.client.concurrency": STORE_CLIENT,
@@ -78,14 +78,14 @@ cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
 """,
     "kvcluster.configuration.arguments": """
 from apiserver import AsyncLocalCluster
-from kvcluster.process.loop_thread import FrontEnd
+from kvcluster.process.loop_thread import SyncFacade
 """,
     "kvcluster.configuration.settings": "from apiserver.config import AuditConfig",
-    "kvcluster.load": ETCD + "import asyncio",
-    "kvcluster.load.workers": ETCD,
+    "kvcluster.bench": ETCD + "import asyncio",
+    "kvcluster.bench.workers": ETCD,
     "kvcluster.mvcc.chunks": "chunks = [bytes(60), bytes(40)]",
     "kvcluster.process.loop_thread": "from kvcluster import AsyncCluster\ncluster = AsyncCluster(members=1)",
-    "kvcluster.timing.steerable_clock": "def evict(): ...",
+    "kvcluster.timing.virtual_clock": "def evict(): ...",
     "kvcluster.watch": """
 from unittest.mock import Mock
 from kvcluster.mvcc import Store

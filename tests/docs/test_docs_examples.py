@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs import RUN_PYTEST
+from tests.processes import RUN_PYTEST
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 

@@ -22,14 +22,14 @@ def list_commands(page: Path) -> list[str]:
     return re.findall(r"(?:^    .+\n)+", SNIPPET.sub("", page.read_text()), re.M)
 
 
-def copy_repository(folder: Path) -> Path:
+def copy_repository(directory: Path) -> Path:
     """Copies the tracked files, without .venv and other results of earlier commands."""
     listed = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=True)
     for name in listed.stdout.splitlines():
         if (ROOT / name).exists():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(ROOT / name, folder / name)
-    return folder
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(ROOT / name, directory / name)
+    return directory
 
 
 def clean_environment(home: Path) -> dict[str, str]:

@@ -13,19 +13,19 @@ from pathlib import Path
 import pytest
 
 from apiserver.nodes.runtimes.node_network import open_node
-from tests.programs import find_program
+from tests.processes import find_program
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def run(folder: Path, *command: str) -> str:
+def run(directory: Path, *command: str) -> str:
     """Runs a program and returns its output. Skips the test if the program is not installed."""
     programs = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
     if shutil.which(command[0], path=programs) is None:
         pytest.skip(f"{command[0]} is not installed")
-    environment = {"PATH": programs, "HOME": str(folder), "XDG_STATE_HOME": str(folder), "PYTHONPATH": str(ROOT)}
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=WAIT_S)
+    environment = {"PATH": programs, "HOME": str(directory), "XDG_STATE_HOME": str(directory), "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=WAIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -37,7 +37,7 @@ def snippets(page: str, language: str) -> str:
 
 
 async def skip_without_namespaces() -> None:
-    """Skips a test of real nodes if this machine refuses what they need."""
+    """Skips a test of real nodes if this machine rejects what they need."""
     node = await open_node()
     await node.close()
     if node.limits:
@@ -94,7 +94,7 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
     output = run(tmp_path, "sh", "-ec", f"trap 'kvcluster down' EXIT\n{commands}trap - EXIT")
     cut_off, healed, rebooted = re.findall(r"^greeting\n(.*)\n", output, re.M)
     assert cut_off == "hello without m0"
-    assert healed == rebooted == "hello from the majority"
+    assert healed == rebooted == "hello from the quorum"
 
 
 def test_the_page_has_the_versions_of_the_programs_that_were_tested():

@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def count_programs() -> int:
-    """Counts the processes of this machine that have the folder examples/shop/programs mounted."""
+    """Counts the processes of this machine that have the directory examples/shop/programs mounted."""
     count = 0
     for mounts in Path("/proc").glob("[0-9]*/mountinfo"):
         with suppress(OSError):  # the process has ended
@@ -28,7 +28,7 @@ def count_programs() -> int:
 
 @pytest.fixture
 def settings(tmp_path: Path) -> dict[str, str]:
-    """Environment variables with which buildah uses only this test's folder for images, and no registry."""
+    """Environment variables with which buildah uses only this test's directory for images, and no registry."""
     (tmp_path / "storage.conf").write_text(
         f'[storage]\ndriver = "overlay"\ngraphroot = "{tmp_path}/images"\nrunroot = "{tmp_path}/run"\n'
     )
@@ -42,7 +42,7 @@ def settings(tmp_path: Path) -> dict[str, str]:
 
 
 def run_demo(runtime: str, settings: dict[str, str], *, has_image: bool = False) -> str:
-    """Runs the demo and returns its output. has_image: the shop's programs are in an image, not in a mounted folder."""
+    """Runs the demo and returns its output. has_image: the shop's programs are in an image, not in a mounted directory."""
     command, output, running = [sys.executable, "-u", str(ROOT / "examples/shop/demo.py"), runtime], "", 0
     with subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,

@@ -17,7 +17,7 @@ import yaml
 from apiserver.cli.app import app as apiserver_app
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.cli.serving import main_serve
-from tests.programs import RUN_PYTEST
+from tests.processes import RUN_PYTEST
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -51,13 +51,13 @@ RUN_PROGRAMS = """
 import os, runpy, sys
 from apiserver import LocalCluster
 from apiserver.server.http import HttpServer
-from kvcluster.process.ending import ending_at_once
+from kvcluster.process.fast_exit import fast_exit
 
 failed = []
 for program in sys.argv[1:]:
     if os.fork() == 0:
         os.chdir(os.path.dirname(program))
-        with ending_at_once():
+        with fast_exit():
             runpy.run_path(program, run_name="__main__")
         sys.exit()
     if os.wait()[1]:
@@ -96,7 +96,7 @@ def list_test_files() -> dict[str, dict[str, str]]:
 
 
 def test_snippets_with_tests_pass(tmp_path: Path):
-    """In a new folder without settings of pytest, as for a reader."""
+    """In a new directory without settings of pytest, as for a reader."""
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     for page, files in list_test_files().items():
         (tmp_path / page).mkdir()

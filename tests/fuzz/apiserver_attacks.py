@@ -37,13 +37,13 @@ JSON, YAML = "application/json", "application/yaml"
 @asynccontextmanager
 async def start() -> AsyncIterator[Target]:
     """An API server with its own store. The other client changes an object and reads a list."""
-    with TemporaryDirectory() as folder:
-        async with ProcessCluster(members=1, base_port=0, state_dir=Path(folder, "store")) as store:
-            tokens = Path(folder, "tokens")
+    with TemporaryDirectory() as directory:
+        async with ProcessCluster(members=1, base_port=0, state_dir=Path(directory, "store")) as store:
+            tokens = Path(directory, "tokens")
             tokens.write_text(TOKENS)  # noqa: ASYNC240 - nothing else runs yet
             process = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", "apiserver", "serve", "--etcd-servers", store.client_urls[0], "--port", "0",
-                "--authorization-mode", "RBAC", "--token-auth-file", str(tokens), "--admin-kubeconfig", f"{folder}/config",
+                "--authorization-mode", "RBAC", "--token-auth-file", str(tokens), "--admin-kubeconfig", f"{directory}/config",
                 stdout=asyncio.subprocess.PIPE,
             )  # fmt: skip
             try:

@@ -26,9 +26,9 @@ RANGE, PUT, TXN, WATCH = (f"/etcdserverpb.{name}" for name in ("KV/Range", "KV/P
 @asynccontextmanager
 async def run_member(*flags: str) -> AsyncIterator[tuple[Target, RemoteClient]]:
     """Starts a member in its own process. Yields it and a client, with which the caller replaces the target's `request`."""
-    with TemporaryDirectory() as folder:
+    with TemporaryDirectory() as directory:
         async with ProcessCluster(
-            members=1, base_port=0, state_dir=Path(folder) / "state", serve_args=flags
+            members=1, base_port=0, state_dir=Path(directory) / "state", serve_args=flags
         ) as cluster:
             (url,) = cluster.client_urls
             (status,) = await cluster.status()

@@ -36,14 +36,14 @@ def signed_request() -> Pair:
     return Pair(sign_request(AUTHORITY, parse_request(request), ["client auth"], 86_400.0), private)
 
 
-def strict_context(protocol: int, own: Pair, folder: Path) -> ssl.SSLContext:
+def strict_context(protocol: int, own: Pair, directory: Path) -> ssl.SSLContext:
     """A context that demands a certificate of AUTHORITY, and checks it as Python 3.13 and newer do by default."""
     context = ssl.SSLContext(protocol)
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VERIFY_X509_STRICT
     context.load_verify_locations(cadata=AUTHORITY.certificate.decode())
-    write_pair(folder, "own", own)
-    context.load_cert_chain(folder / "own.crt", folder / "own.key")
+    write_pair(directory, "own", own)
+    context.load_cert_chain(directory / "own.crt", directory / "own.key")
     return context
 
 

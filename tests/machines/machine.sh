@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # A machine for a real kubelet, inside of this one: mounts, network, host name and control groups of its own.
-#   machine.sh FOLDER IMAGES     until it is ended; FOLDER/in COMMAND runs a command in the machine, n1 with the address 10.211.0.2
-# IMAGES: a folder of archives for containerd; localhost/pause:1 holds the namespaces of pods. Needs root, containerd, runc, the CNI
-# plugins and control groups v1. FOLDER/kubelet.log and FOLDER/containerd.log say what goes wrong.
+#   machine.sh DIR IMAGES     until it is ended; DIR/in COMMAND runs a command in the machine, n1 with the address 10.211.0.2
+# IMAGES: a directory of archives for containerd; localhost/pause:1 holds the namespaces of pods. Needs root, containerd, runc, the CNI
+# plugins and control groups v1. DIR/kubelet.log and DIR/containerd.log say what goes wrong.
 set -euo pipefail
-folder=$1 images=$2
+directory=$1 images=$2
 controllers="cpu cpuacct cpuset devices freezer blkio pids memory"
 
 make_machine() {
@@ -14,10 +14,10 @@ make_machine() {
   for each in $controllers; do mkdir "/sys/fs/cgroup/$each" && mount -t cgroup -o "$each" cgroup "/sys/fs/cgroup/$each"; done
   mkdir /sys/fs/cgroup/systemd && mount -t cgroup -o none,name=systemd cgroup /sys/fs/cgroup/systemd
   mount -t tmpfs tmpfs /run
-  mkdir -p /run/netns /run/lock "$folder/layers"
-  mount -t tmpfs tmpfs "$folder/layers" # a layer of an overlay cannot be on another one
+  mkdir -p /run/netns /run/lock "$directory/layers"
+  mount -t tmpfs tmpfs "$directory/layers" # a layer of an overlay cannot be on another one
   for each in etc var/lib var/log; do
-    layer=$folder/layers/$each
+    layer=$directory/layers/$each
     mkdir -p "$layer/upper" "$layer/work"
     mount -t overlay overlay -o "lowerdir=/$each,upperdir=$layer/upper,workdir=$layer/work" "/$each"
   done
@@ -26,7 +26,7 @@ make_machine() {
   mount --make-rshared /var/lib/kubelet
   for each in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
     kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do # a kubelet wants to set these, which are the host's
-    file=$folder/layers/${each%%=*}
+    file=$directory/layers/${each%%=*}
     mkdir -p "$(dirname "$file")" && echo "${each##*=}" >"$file" && mount --bind "$file" "/proc/sys/${each%%=*}"
   done
   ip link set lo up
@@ -47,7 +47,7 @@ cgroupDriver: cgroupfs
 failSwapOn: false
 enforceNodeAllocatable: []
 Y
-  cat >"$folder/containerd.toml" <<'T'
+  cat >"$directory/containerd.toml" <<'T'
 version = 2
 root = "/run/containers"
 [plugins."io.containerd.grpc.v1.cri"]
@@ -57,15 +57,15 @@ root = "/run/containers"
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "/usr/lib/cni"
 T
-  containerd --config "$folder/containerd.toml" >"$folder/containerd.log" 2>&1 &
+  containerd --config "$directory/containerd.toml" >"$directory/containerd.log" 2>&1 &
   until ctr version >/dev/null 2>&1; do sleep 0.1; done
   for image in "$images"/*.tar; do ctr -n k8s.io images import "$image"; done
-  echo $$ >"$folder/init"
+  echo $$ >"$directory/init"
   while sleep 0.2; do # what the unit of systemd does
     [ -e /etc/kubernetes/kubelet.conf ] || [ -e /etc/kubernetes/bootstrap-kubelet.conf ] || continue
     [ -e /var/lib/kubelet/config.yaml ] || continue
     kubelet --kubeconfig /etc/kubernetes/kubelet.conf --bootstrap-kubeconfig /etc/kubernetes/bootstrap-kubelet.conf \
-      --config /var/lib/kubelet/config.yaml --config-dir /etc/kubelet.d --node-ip 10.211.0.2 >>"$folder/kubelet.log" 2>&1 || true
+      --config /var/lib/kubelet/config.yaml --config-dir /etc/kubelet.d --node-ip 10.211.0.2 >>"$directory/kubelet.log" 2>&1 || true
   done
 }
 
@@ -91,12 +91,12 @@ end() {
 }
 trap end EXIT
 trap 'exit 0' INT TERM
-cat >"$folder/in" <<S
+cat >"$directory/in" <<S
 #!/usr/bin/env bash
-exec nsenter -t \$(cat "$folder/init") -m -n -C -u bash -c 'for each in /sys/fs/cgroup/*/cgroup.procs; do echo \$\$ >\$each; done; exec "\$@"' in "\$@"
+exec nsenter -t \$(cat "$directory/init") -m -n -C -u bash -c 'for each in /sys/fs/cgroup/*/cgroup.procs; do echo \$\$ >\$each; done; exec "\$@"' in "\$@"
 S
-chmod +x "$folder/in"
+chmod +x "$directory/in"
 bash -c 'for place in "${@:4}"; do echo $$ >"$place/cgroup.procs"; done
   exec unshare --mount --net --cgroup --uts --propagation private bash "$1" "$2" "$3" inside' \
-  machine "$(realpath "$0")" "$folder" "$images" "${places[@]}" &
+  machine "$(realpath "$0")" "$directory" "$images" "${places[@]}" &
 wait

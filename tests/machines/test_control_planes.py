@@ -16,7 +16,7 @@ import pytest
 from kvcluster import AsyncCluster
 from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair
 from tests.ports import free_ports
-from tests.programs import kubectl_command
+from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.slow
@@ -35,10 +35,10 @@ POD = {
 
 
 @asynccontextmanager
-async def running(folder: Path, name: str, *arguments: str | Path) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Runs a program, which writes to FOLDER/NAME.log."""
-    with (folder / f"{name}.log").open("wb") as log:
-        process = await asyncio.create_subprocess_exec(*arguments, stdin=DEVNULL, stdout=log, stderr=log, cwd=folder)
+async def running(directory: Path, name: str, *arguments: str | Path) -> AsyncIterator[asyncio.subprocess.Process]:
+    """Runs a program, which writes to DIR/NAME.log."""
+    with (directory / f"{name}.log").open("wb") as log:
+        process = await asyncio.create_subprocess_exec(*arguments, stdin=DEVNULL, stdout=log, stderr=log, cwd=directory)
     try:
         yield process
     finally:
@@ -47,15 +47,17 @@ async def running(folder: Path, name: str, *arguments: str | Path) -> AsyncItera
         await process.wait()
 
 
-def write_files(folder: Path, url: str) -> None:
+def write_files(directory: Path, url: str) -> None:
     """The certificates, keys and tokens of an API server at `url`, and a kubeconfig."""
     authority = make_authority()
-    write_pair(folder, "ca", authority)
-    write_pair(folder, "server", issue_serving(authority, ["127.0.0.1"]))
-    write_pair(folder, "kubelet-client", issue_client(authority, "kube-apiserver-kubelet-client", ["system:masters"]))
-    (folder / "tokens.csv").write_text("secret,admin,admin,system:masters\n")
+    write_pair(directory, "ca", authority)
+    write_pair(directory, "server", issue_serving(authority, ["127.0.0.1"]))
+    write_pair(
+        directory, "kubelet-client", issue_client(authority, "kube-apiserver-kubelet-client", ["system:masters"])
+    )
+    (directory / "tokens.csv").write_text("secret,admin,admin,system:masters\n")
     named = {"name": "test", "context": {"cluster": "test", "user": "admin"}}
-    cluster = {"server": url, "certificate-authority": str(folder / "ca.crt")}
+    cluster = {"server": url, "certificate-authority": str(directory / "ca.crt")}
     kubeconfig = {
         "apiVersion": "v1",
         "kind": "Config",
@@ -64,10 +66,10 @@ def write_files(folder: Path, url: str) -> None:
         "clusters": [{"name": "test", "cluster": cluster}],
         "users": [{"name": "admin", "user": {"token": "secret"}}],
     }
-    (folder / "kubeconfig").write_text(json.dumps(kubeconfig))
+    (directory / "kubeconfig").write_text(json.dumps(kubeconfig))
 
 
-@pytest.mark.skipif(KUBE_APISERVER is None, reason="not installed: python tools/programs kube-apiserver")
+@pytest.mark.skipif(KUBE_APISERVER is None, reason="not installed: python tools/binaries kube-apiserver")
 async def test_logs_and_commands_work_on_the_control_plane_of_kubernetes(tmp_path):
     (port,) = free_ports(1)
     write_files(tmp_path, f"https://127.0.0.1:{port}")

@@ -56,25 +56,25 @@ def find_obstacle() -> str:
     if ":memory:" not in Path("/proc/self/cgroup").read_text():
         return "a kubelet in a machine of its own needs control groups v1"
     programs = [name for name in ("kubeadm", "kubelet", "kube-proxy") if shutil.which(name) is None]
-    return f"{' '.join(programs)}: not installed (python tools/programs kubeadm kubelet kube-proxy)" if programs else ""
+    return f"{' '.join(programs)}: not installed (python tools/binaries kubeadm kubelet kube-proxy)" if programs else ""
 
 
 class Machine:
     """The machine n1, in which the cluster runs, too."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.kubeconfig = folder / "kubeconfig"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.kubeconfig = directory / "kubeconfig"
         self.children: list[subprocess.Popen] = []
 
     def start(self, *command: str | Path, log: str) -> subprocess.Popen:
-        with (self.folder / log).open("wb") as output:
+        with (self.directory / log).open("wb") as output:
             self.children.append(subprocess.Popen([*command], stdout=output, stderr=output, stdin=subprocess.DEVNULL))
         return self.children[-1]
 
     def run(self, *command: str, given: str = "") -> str:
         """Runs a command in the machine and returns what it prints. Raises AssertionError if it fails."""
-        inside = [self.folder / "in", *command]
+        inside = [self.directory / "in", *command]
         ended = subprocess.run(inside, input=given, capture_output=True, text=True, timeout=WAIT_S)
         assert ended.returncode == 0, f"{' '.join(command)}: {ended.stderr}"
         return ended.stdout
@@ -86,7 +86,7 @@ class Machine:
         """Waits until a file exists and contains the text."""
         ends_s = time.monotonic() + WAIT_S
         while not path.exists() or text not in path.read_text(errors="replace"):
-            assert self.children[0].poll() is None, (self.folder / "machine.log").read_text()
+            assert self.children[0].poll() is None, (self.directory / "machine.log").read_text()
             assert time.monotonic() < ends_s, f"{path} does not say {text!r}"
             time.sleep(0.1)
 
@@ -95,24 +95,24 @@ class Machine:
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     if obstacle := find_obstacle():
         pytest.skip(obstacle)
-    folder = tmp_path_factory.mktemp("machine")
-    images = folder / "images"
+    directory = tmp_path_factory.mktemp("machine")
+    images = directory / "images"
     images.mkdir()
     write_busybox(images / "pause.tar", "localhost/pause:1", ["sleep", "1000000"])
     write_busybox(images / "box.tar", "docker.io/library/box:1", ["sh"])
     serve = "mkdir -p /www; hostname > /www/index.html; echo ready; exec httpd -f -p 80 -h /www"
     write_busybox(images / "web.tar", "docker.io/library/web:1", ["sh", "-c", serve])
-    machine = Machine(folder)
-    machine.start("bash", Path(__file__).with_name("machine.sh"), folder, images, log="machine.log")
+    machine = Machine(directory)
+    machine.start("bash", Path(__file__).with_name("machine.sh"), directory, images, log="machine.log")
     try:
-        machine.until(folder / "init")
+        machine.until(directory / "init")
         (line,) = re.findall(r"^apiserver (up .*)$", PAGE.read_text(), re.M)
         values = {"--detach": "", "192.168.1.10": ADDRESS, "$KUBECONFIG": str(machine.kubeconfig)}
         for written, value in values.items():
             line = line.replace(written, value)
         apiserver = Path(sys.executable).with_name("apiserver")
-        machine.start(folder / "in", apiserver, *line.split(), log="cluster.log")
-        machine.until(folder / "cluster.log", "Ctrl-C stops the cluster")
+        machine.start(directory / "in", apiserver, *line.split(), log="cluster.log")
+        machine.until(directory / "cluster.log", "Ctrl-C stops the cluster")
         yield machine
     finally:
         for child in reversed(machine.children):
@@ -132,8 +132,8 @@ def test_a_machine_joins_and_runs_pods(machine):
     assert machine.kubectl("exec", "-i", "web", "--", "cat", given="typed") == "typed"
     terminal = f"kubectl --kubeconfig={machine.kubeconfig} exec -it web -- tty"
     assert "/dev/pts/" in machine.run("script", "--quiet", "--command", terminal, "/dev/null")
-    (machine.folder / "copied").write_text("copied")
-    machine.kubectl("cp", str(machine.folder / "copied"), "web:/data/copied")
+    (machine.directory / "copied").write_text("copied")
+    machine.kubectl("cp", str(machine.directory / "copied"), "web:/data/copied")
     assert machine.kubectl("exec", "web", "--", "cat", "/data/copied") == "copied"
     machine.kubectl("debug", "web", "--image=box:1", "--container=look", "--profile=general", "--", "hostname")
     ended = "jsonpath={.status.ephemeralContainerStatuses[0].state.terminated.exitCode}=0"
@@ -141,7 +141,7 @@ def test_a_machine_joins_and_runs_pods(machine):
     assert machine.kubectl("logs", "web", "-c=look") == "web\n"
 
     forward = (
-        machine.folder / "in",
+        machine.directory / "in",
         "kubectl",
         f"--kubeconfig={machine.kubeconfig}",
         "port-forward",
@@ -149,7 +149,7 @@ def test_a_machine_joins_and_runs_pods(machine):
         "8080:80",
     )
     machine.start(*forward, log="forward.log")
-    machine.until(machine.folder / "forward.log", "Forwarding from 127.0.0.1")
+    machine.until(machine.directory / "forward.log", "Forwarding from 127.0.0.1")
     assert machine.run("curl", "-s", "http://127.0.0.1:8080/") == "web\n"
 
 
@@ -157,7 +157,7 @@ def test_services_lead_to_its_pods(machine):
     """With Kubernetes' own kube-proxy."""
     machine.kubectl("wait", "pod/web", "--for=condition=Ready", f"--timeout={WAIT_S}s")
     proxy = ("kube-proxy", f"--kubeconfig={machine.kubeconfig}", "--hostname-override=n1", "--conntrack-max-per-core=0")
-    machine.start(machine.folder / "in", *proxy, "--proxy-mode=nftables", log="proxy.log")
+    machine.start(machine.directory / "in", *proxy, "--proxy-mode=nftables", log="proxy.log")
     address = machine.kubectl("get", "service", "web", "-o=jsonpath={.spec.clusterIP}")
     retry = ("--retry", "100", "--retry-delay", "1", "--retry-all-errors", "--connect-timeout", "1")
     assert machine.run("curl", "-s", *retry, f"http://{address}/") == "web\n"

@@ -19,7 +19,7 @@ import pytest
 from kvcluster.client.sync import connect
 from kvcluster.process import local_socket
 from tests.ports import free_ports
-from tests.programs import RUN_PYTEST, run_process
+from tests.processes import RUN_PYTEST, run_process
 from tests.waiting import WAIT_S
 
 _PATHS = [str(Path(__file__).parent / "without_unix"), os.environ.get("PYTHONPATH", "")]

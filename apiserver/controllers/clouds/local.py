@@ -99,7 +99,7 @@ class LocalCloud(Cloud):
         self._close(service["metadata"]["uid"])
 
     async def _reach(self, address: str, port: int) -> Connection:
-        """Connects to a Service. Repeats refused attempts for three seconds. Raises OSError."""
+        """Connects to a Service. Repeats rejected attempts for three seconds. Raises OSError."""
         for delay in RETRY_AFTER_S:
             with suppress(ConnectionRefusedError):
                 return await self._connect(address, port)

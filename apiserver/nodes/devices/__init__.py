@@ -12,9 +12,9 @@ health    the health of devices that drivers report
 pod_resources  tells monitoring agents who uses which device
 cdi       reads what a container needs for a device (Container Device Interface)
 sockets   gRPC on unix sockets
-paths     where the folders of Kubernetes are on this machine
+paths     where the directories of Kubernetes are on this machine
 """
 
 from apiserver.nodes.devices.manager import ContainerDevices, DeviceManager
-from apiserver.nodes.devices.paths import DRIVERS, FOLDER_ANNOTATION, locate
+from apiserver.nodes.devices.paths import DIR_ANNOTATION, DRIVERS, locate
 from apiserver.nodes.devices.plugins import AllocationError

@@ -18,7 +18,7 @@ from apiserver.objects.meta import load_documents
 
 MAX_FILE_BYTES = 1024 * 1024
 MAX_FILES = 10_000
-"""Further files of a folder are not read."""
+"""Further files of a directory are not read."""
 MAX_PROBLEMS = 10
 """An error names only so many invalid files."""
 _VENDOR = r"[A-Za-z](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?"
@@ -49,7 +49,7 @@ class _Described(NamedTuple):
     own: Object
 
 
-def find_edits(folder: Path, ids: Iterable[str]) -> Edits:
+def find_edits(directory: Path, ids: Iterable[str]) -> Edits:
     """The edits for devices such as "example.com/gpu=gpu-0". Raises CdiError.
 
     Invalid files are ignored, unless a device is found nowhere else.
@@ -57,7 +57,7 @@ def find_edits(folder: Path, ids: Iterable[str]) -> Edits:
     wanted = list(dict.fromkeys(ids))
     if not wanted:
         return Edits()
-    found, problems = _read_folder(folder)
+    found, problems = _read_dir(directory)
     missing = [id for id in wanted if id not in found]
     if missing:
         raise CdiError("; ".join([f"unresolvable CDI devices {', '.join(missing)}", *problems[:MAX_PROBLEMS]]))
@@ -72,11 +72,11 @@ def find_edits(folder: Path, ids: Iterable[str]) -> Edits:
     return _join(parts.values())
 
 
-def _read_folder(folder: Path) -> tuple[dict[str, list[_Described]], list[str]]:
+def _read_dir(directory: Path) -> tuple[dict[str, list[_Described]], list[str]]:
     """The devices by their names, and what is wrong with other files."""
     found: dict[str, list[_Described]] = {}
     problems = []
-    for path in sorted(folder.glob("*"))[:MAX_FILES]:
+    for path in sorted(directory.glob("*"))[:MAX_FILES]:
         if path.suffix in (".json", ".yaml"):
             try:
                 for id, device in _read_file(path).items():

@@ -21,11 +21,11 @@ from typing import Any, NamedTuple, TypeVar
 from apiserver.client import Client, Object, resource_name
 from apiserver.nodes.devices.drivers import Driver, Drivers
 from apiserver.nodes.devices.sockets import DriverError
-from apiserver.nodes.reports import ClaimRefusedError, read_claims
+from apiserver.nodes.reports import ClaimRejectedError, read_claims
 from apiserver.nodes.runtimes import read_beneath
 from apiserver.objects.placement import claim_devices, extended_resource_claim, pod_claims
 from kvcluster import pb
-from kvcluster.process.private_folder import write_private_file
+from kvcluster.process.private_dir import write_private_file
 
 log = logging.getLogger(__name__)
 
@@ -67,12 +67,12 @@ class Claim:
 
 
 class Claims:
-    """folder: contains the file with the state."""
+    """directory: contains the file with the state."""
 
-    def __init__(self, client: Client, drivers: Drivers, folder: Path) -> None:
+    def __init__(self, client: Client, drivers: Drivers, directory: Path) -> None:
         self._client = client
         self._drivers = drivers
-        self._file = folder / STATE
+        self._file = directory / STATE
         self._claims = {(claim.namespace, claim.name): claim for claim in _read_state(self._file)}
 
     # ------------------------------------------------------------------------------------------------ pods
@@ -174,8 +174,8 @@ class Claims:
                 for driver in _drivers_of(claim):
                     self._drivers.get(driver)
                 claims.append(claim)
-        except ClaimRefusedError as refusal:
-            raise DriverError(str(refusal)) from None
+        except ClaimRejectedError as rejection:
+            raise DriverError(str(rejection)) from None
         return claims
 
     def _remember(self, claim: Object, pod: str) -> Claim:

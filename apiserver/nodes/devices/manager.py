@@ -61,7 +61,7 @@ class DeviceManager:
     client     of the API server
     clock      for delays and time limits
     node       the name of the node
-    root       the folder for drivers
+    root       the directory for drivers
     pods       returns the pods whose containers need their devices
     on_change  set by the kubelet; called when `capacity` has changed, or the health of devices of these pods, by their uids
     """
@@ -84,11 +84,11 @@ class DeviceManager:
 
     async def run(self) -> None:
         """Registers drivers until cancelled."""
-        for folder in (CDI, "plugins", REGISTRY):  # which drivers expect to exist
+        for directory in (CDI, "plugins", REGISTRY):  # which drivers expect to exist
             try:
-                (self._root / folder).mkdir(parents=True, exist_ok=True)
+                (self._root / directory).mkdir(parents=True, exist_ok=True)
             except OSError as error:
-                log.warning("a folder for drivers cannot be created: %s", error)
+                log.warning("a directory for drivers cannot be created: %s", error)
         async with AsyncExitStack() as stack:
             agents = PodResources(self.claims, self.plugins, self._pods).methods()
             for service in (self.plugins.serving(), serve(self._root / "pod-resources" / SOCKET, agents)):
@@ -123,7 +123,7 @@ class DeviceManager:
     async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
         """Gives the pod its devices. May be repeated. is_running: whether its containers have already been started.
 
-        Raises AllocationError if the pod has to be refused, RuntimeFailure if this can be tried again.
+        Raises AllocationError if the pod has to be rejected, RuntimeFailure if this can be tried again.
         """
         await self.plugins.allocate(pod, is_running=is_running)
         try:
@@ -157,7 +157,7 @@ class DeviceManager:
         )
 
     def _locate(self, given: _Given) -> _Given:
-        """The same with the path on this machine: a driver may share files of its own folder below /var/lib/kubelet."""
+        """The same with the path on this machine: a driver may share files of its own directory below /var/lib/kubelet."""
         return given._replace(host_path=str(locate(self._root, given.host_path)))
 
     def with_health(self, pod: Object, containers: list[Object]) -> list[Object]:

@@ -25,7 +25,7 @@ from apiserver.nodes.runtimes import read_beneath
 from apiserver.objects.meta import check_qualified_name, int_value
 from apiserver.objects.placement import is_native
 from kvcluster import pb
-from kvcluster.process.private_folder import write_private_file
+from kvcluster.process.private_dir import write_private_file
 from kvcluster.process.tasks import Tasks, end_tasks
 from kvcluster.wire import UNARY, Method, ServiceCall, codes
 
@@ -41,13 +41,13 @@ CONNECT_S = 10.0
 """How long after its registration a plugin may begin to listen."""
 CALL_S = 45.0
 MAX_RESOURCES = 1000
-"""Further resources are refused."""
+"""Further resources are rejected."""
 _SERVICE = f"/{VERSION}.DevicePlugin/"
 _Answer = TypeVar("_Answer")
 
 
 class AllocationError(Exception):
-    """A pod cannot get its devices and is refused. The text is for its status."""
+    """A pod cannot get its devices and is rejected. The text is for its status."""
 
 
 @dataclass(slots=True)
@@ -70,11 +70,11 @@ Allocated = dict[tuple[str, str], tuple[Sequence[str], pb.AllocatedDevices]]
 
 
 class DevicePlugins:
-    """folder: contains the sockets. on_change: called with a resource whose devices or their health have changed."""
+    """directory: contains the sockets. on_change: called with a resource whose devices or their health have changed."""
 
-    def __init__(self, clock: TimerClock, folder: Path, on_change: Callable[[str], object]) -> None:
+    def __init__(self, clock: TimerClock, directory: Path, on_change: Callable[[str], object]) -> None:
         self._clock = clock
-        self._folder = folder
+        self._directory = directory
         self._on_change = on_change
         self._resources: dict[str, Resource] = {}
         self._pods: dict[str, Allocated] = {}
@@ -86,13 +86,13 @@ class DevicePlugins:
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
         """Accepts plugins at kubelet.sock. Raises OSError."""
-        self._folder.mkdir(parents=True, exist_ok=True)
-        for path in self._folder.iterdir():  # plugins that see the end of their socket register again
+        self._directory.mkdir(parents=True, exist_ok=True)
+        for path in self._directory.iterdir():  # plugins that see the end of their socket register again
             if path.is_socket():
                 path.unlink(missing_ok=True)
         methods = {f"/{VERSION}.Registration/Register".encode(): Method(UNARY, self._on_register)}
         try:
-            async with serve(self._folder / SOCKET, methods):
+            async with serve(self._directory / SOCKET, methods):
                 yield
         finally:
             await end_tasks(self._tasks)
@@ -102,7 +102,7 @@ class DevicePlugins:
             try:
                 request = pb.RegisterPlugin.FromString(payload)
                 await self.register(
-                    request.resource_name, self._folder / Path(request.endpoint).name, [request.version]
+                    request.resource_name, self._directory / Path(request.endpoint).name, [request.version]
                 )
             except Exception as error:
                 log.warning("a device plugin cannot be registered: %s", error)
@@ -299,15 +299,15 @@ class DevicePlugins:
         }
         state = {"version": 1, "resources": [*self._resources], "pods": pods}
         try:
-            write_private_file(self._folder / STATE, json.dumps(state))
+            write_private_file(self._directory / STATE, json.dumps(state))
         except OSError as error:
             log.warning("the state of the device plugins cannot be written: %s", error)
 
     def _read_state(self) -> None:
         """The node has its resources again, without devices until their plugins register."""
-        file = self._folder / STATE
+        file = self._directory / STATE
         try:
-            found = json.loads(read_beneath(str(self._folder), STATE, MAX_STATE_BYTES))
+            found = json.loads(read_beneath(str(self._directory), STATE, MAX_STATE_BYTES))
             self._resources = {name: Resource(name, ended_s=self._clock.monotonic_s()) for name in found["resources"]}
             self._pods = {
                 uid: {

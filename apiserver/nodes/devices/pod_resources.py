@@ -25,8 +25,10 @@ class PodResources:
         self._pods = pods
 
     def methods(self) -> Methods:
-        answers = {"List": self._list, "Get": self._get, "GetAllocatableResources": self._get_allocatable}
-        return {f"/v1.PodResourcesLister/{name}".encode(): Method(UNARY, answer) for name, answer in answers.items()}
+        responses = {"List": self._list, "Get": self._get, "GetAllocatableResources": self._get_allocatable}
+        return {
+            f"/v1.PodResourcesLister/{name}".encode(): Method(UNARY, response) for name, response in responses.items()
+        }
 
     def _list(self, call: ServiceCall, payload: bytes) -> None:
         found = pb.PodsResources(pod_resources=[self._describe(pod) for pod in self._pods()])

@@ -1,4 +1,4 @@
-"""Registers the drivers that have a socket in the folder plugins_registry.
+"""Registers the drivers that have a socket in the directory plugins_registry.
 
     new socket ─► GetInfo ─► a handler for this type of driver ─► NotifyRegistrationStatus ─► until the socket is gone
 
@@ -34,16 +34,16 @@ class Handler(Protocol):
     """Registers drivers of one type."""
 
     async def __call__(self, name: str, endpoint: Path, versions: Sequence[str]) -> Callable[[], object]:
-        """Returns a function that removes the driver. Raises DriverError if it is refused."""
+        """Returns a function that removes the driver. Raises DriverError if it is rejected."""
 
 
 class DriverRegistry:
-    """folder: contains the sockets. handlers: by type. locate: the path on this machine of a path that a driver names."""
+    """directory: contains the sockets. handlers: by type. locate: the path on this machine of a path that a driver names."""
 
     def __init__(
-        self, folder: Path, clock: TimerClock, handlers: Mapping[str, Handler], locate: Callable[[str], Path]
+        self, directory: Path, clock: TimerClock, handlers: Mapping[str, Handler], locate: Callable[[str], Path]
     ) -> None:
-        self._folder = folder
+        self._directory = directory
         self._clock = clock
         self._handlers = handlers
         self._locate = locate
@@ -65,7 +65,7 @@ class DriverRegistry:
     def _scan(self) -> set[tuple[Path, int, int]]:
         """The sockets. A new one with an old name differs in its number or time."""
         found = set()
-        for path in sorted(self._folder.glob("[!.]*"))[:MAX_SOCKETS]:
+        for path in sorted(self._directory.glob("[!.]*"))[:MAX_SOCKETS]:
             try:
                 status = path.stat()
             except OSError:  # it was removed just now
@@ -106,8 +106,8 @@ class DriverRegistry:
             remove = await handler(info.name, endpoint, info.supported_versions)
         except DriverError as error:
             text = f"RegisterPlugin error -- {error}"
-            refusal = pb.DriverRegistered(plugin_registered=False, error=text)
-            await socket.call(service + "NotifyRegistrationStatus", refusal, pb.DevicesEmpty, CALL_S)
+            rejection = pb.DriverRegistered(plugin_registered=False, error=text)
+            await socket.call(service + "NotifyRegistrationStatus", rejection, pb.DevicesEmpty, CALL_S)
             raise
         try:
             accepted = pb.DriverRegistered(plugin_registered=True)

@@ -34,7 +34,7 @@ _CODES: dict[type[Exception], int] = {
 
 
 class DriverError(Exception):
-    """A driver refused a call, did not answer it, or answered it wrongly. The text is for events."""
+    """A driver rejected a call, did not answer it, or answered it wrongly. The text is for events."""
 
 
 class Message(Protocol):
@@ -185,14 +185,14 @@ async def _time_limit(clock: TimerClock, limit_s: float) -> AsyncIterator[None]:
 
 @contextmanager
 def _open_socket(path: Path) -> Iterator[str]:
-    """A short path to an existing socket. Links that a driver has made do not lead to sockets outside of its folder."""
+    """A short path to an existing socket. Links that a driver has made do not lead to sockets outside of its directory."""
     if not os.path.exists("/proc/self/fd"):
         yield str(path)
         return
-    folder = str(path.parent)
+    directory = str(path.parent)
     with ExitStack() as opened:
         try:
-            found = opened.enter_context(open_beneath(folder, resolve_beneath(folder, path.name)))
+            found = opened.enter_context(open_beneath(directory, resolve_beneath(directory, path.name)))
         except OSError as error:
             raise ConnectionLostError(f"unix://{path}: {error.strerror}") from error
         yield path_of(found)
@@ -205,14 +205,14 @@ def _short_path(path: Path) -> Iterator[str]:
         yield str(path)
         return
     try:
-        folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+        directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     except OSError:
         yield str(path)  # connecting to it fails with the right error
         return
     try:
-        yield f"/proc/self/fd/{folder}/{path.name}"
+        yield f"/proc/self/fd/{directory}/{path.name}"
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
 # Services -------------------------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ runtime_view        lists the sandboxes and containers of the runtime
 pod_worker          one pod: carries out the actions of its state machine (apiserver/nodes/pods), and writes its status
 
 configs             builds the runtime's configuration of pods and containers
-volumes             the folders that are mounted; atomic_folder: those whose files come from objects
+volumes             the directories that are mounted; atomic_dir: those whose files come from objects
 images              pulls images, by pull policies and with pull secrets
 handlers            probes and hooks: http, tcp, grpc, exec
 log_files           the logs of containers

@@ -29,7 +29,7 @@ MAX_HOSTNAME = 63
 _OOM_SCORES = {"Guaranteed": -997, "BestEffort": 1000}
 _CONTAINERS = ("initContainers", "containers", "ephemeralContainers")
 DEFAULT_TERMINATION_PATH = "/dev/termination-log"
-SECCOMP_FOLDER = "/var/lib/kubelet/seccomp"
+SECCOMP_DIR = "/var/lib/kubelet/seccomp"
 """Where the machine has the seccomp profiles of the type Localhost."""
 _HOSTS = """# Kubernetes-managed hosts file.
 127.0.0.1\tlocalhost
@@ -195,16 +195,16 @@ def security_of(pod: Object, container: Object) -> Security:
         dropped_capabilities=capabilities.get("drop") or (),
         masked_paths=() if is_unmasked else defaults.masked_paths,
         read_only_paths=() if is_unmasked else defaults.read_only_paths,
-        seccomp=_profile(both.get("seccompProfile"), SECCOMP_FOLDER + "/") or defaults.seccomp,
+        seccomp=_profile(both.get("seccompProfile"), SECCOMP_DIR + "/") or defaults.seccomp,
         apparmor=_profile(both.get("appArmorProfile")),
     )
 
 
-def _profile(given: Object | None, folder: str = "") -> Profile | None:
+def _profile(given: Object | None, directory: str = "") -> Profile | None:
     if given is None:
         return None
     name = given.get("localhostProfile")
-    return Profile(given["type"], folder + name if name else "")
+    return Profile(given["type"], directory + name if name else "")
 
 
 def find_unsupported(pod: Object) -> Failure | None:

@@ -130,11 +130,11 @@ async def _ask_health(target: Target, grpc: Object) -> Failure | None:
 
     request = StringValue(value=grpc.get("service") or "").SerializeToString()  # has the same field as the request
     reader, writer = await target.runtime.connect(target.sandbox_id, grpc["port"])
-    answer: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+    response: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
     connection = ClientConnection(authority=f"{target.address}:{grpc['port']}")
     try:
-        connection.call_unary("/grpc.health.v1.Health/Check", request, answer.set_result)
-        while not answer.done():
+        connection.call_unary("/grpc.health.v1.Health/Check", request, response.set_result)
+        while not response.done():
             writer.write(b"".join(connection.take_output()))
             data = await reader.read(65536)
             if data:
@@ -143,7 +143,7 @@ async def _ask_health(target: Target, grpc: Object) -> Failure | None:
                 connection.lost()
     finally:
         writer.close()
-    outcome = answer.result()
+    outcome = response.result()
     if outcome.code == codes.OK:
         return None if outcome.payload == SERVING else Failure("", 'service unhealthy (responded with "NOT_SERVING")')
     return Failure("", f"error: health rpc probe failed: {outcome.text}")

@@ -10,7 +10,7 @@ from base64 import b64decode
 from collections.abc import Callable, Sequence
 
 from apiserver.client import Object
-from apiserver.nodes.pods import Find, refuse_image
+from apiserver.nodes.pods import Find, reject_image
 from apiserver.nodes.runtimes import PullSecret, Runtime, RuntimeFailure
 from kvcluster.timing.clock import Clock
 
@@ -30,10 +30,10 @@ def pull_policy(container: Object) -> str:
 async def get_image(runtime: Runtime, pod: Object, container: Object, find: Find, clock: Clock, tell: Tell) -> str:
     """Returns the image's id. Raises RuntimeFailure with the reason for the container's status."""
     name, policy = container.get("image", ""), pull_policy(container)
-    refusal = refuse_image(name)
-    if refusal is not None:
-        tell("Warning", "InspectFailed", refusal.message)
-        raise RuntimeFailure(*refusal)
+    rejection = reject_image(name)
+    if rejection is not None:
+        tell("Warning", "InspectFailed", rejection.message)
+        raise RuntimeFailure(*rejection)
     if policy != "Always":
         present = await runtime.find_image(name)
         if present is not None:

@@ -27,7 +27,7 @@ from apiserver.client import (
     is_mirror,
     key_of,
 )
-from apiserver.nodes.devices import DRIVERS, FOLDER_ANNOTATION, DeviceManager
+from apiserver.nodes.devices import DIR_ANNOTATION, DRIVERS, DeviceManager
 from apiserver.nodes.kubelet.configs import ClusterDns, find_unsupported
 from apiserver.nodes.kubelet.log_files import MAX_FILE_BYTES, rotate
 from apiserver.nodes.kubelet.machine_facts import MAX_PODS, read_capacity
@@ -53,7 +53,7 @@ class Kubelet:
     client         of the API server
     runtime        runs the containers
     identity       properties of the Node
-    root           a folder for volumes and logs; a later kubelet of this node needs the same one
+    root           a directory for volumes and logs; a later kubelet of this node needs the same one
     clock          for delays, and the times in the objects
     dns            what pods use to resolve names; None: the machine's resolver
     capacity       resources that differ from those of this machine, as quantities
@@ -86,7 +86,7 @@ class Kubelet:
         self._mirrors: set[str] = set()  # uids of mirror pods, which never run, even if they lose their annotation
 
     async def run(self) -> None:
-        """Raises StatusError if the API server refuses the node, and OSError if this machine does not have `identity.host`."""
+        """Raises StatusError if the API server rejects the node, and OSError if this machine does not have `identity.host`."""
         socket, identity = KubeletSocket(), self._identity
         port = SecurePort(self._client, identity.name, identity.host) if identity.host else None
         try:
@@ -117,7 +117,7 @@ class Kubelet:
         recorder = EventRecorder(self._client, component="kubelet", clock=self._clock)
         if port is not None and not port.is_local:
             socket = ""  # the API server runs on another machine
-        annotations = {**socket_annotations(socket), FOLDER_ANNOTATION: str(self._root / DRIVERS)}
+        annotations = {**socket_annotations(socket), DIR_ANNOTATION: str(self._root / DRIVERS)}
         identity = self._identity._replace(
             annotations={**self._identity.annotations, **annotations}, port=port.number if port else 0
         )
@@ -255,9 +255,9 @@ class Kubelet:
         for uid, contents in self._contents.items():
             if uid not in self.workers:
                 self._group.create_task(self._remove(contents))
-        for folder in [*self._root.glob("pods/*"), *self._root.glob("logs/*")]:
-            if folder.name.rpartition("_")[2] not in self.workers:  # both names end with the pod's uid
-                self._group.create_task(self.runtime.remove_folder(str(folder)))
+        for directory in [*self._root.glob("pods/*"), *self._root.glob("logs/*")]:
+            if directory.name.rpartition("_")[2] not in self.workers:  # both names end with the pod's uid
+                self._group.create_task(self.runtime.remove_dir(str(directory)))
 
     async def _remove(self, contents: PodContents) -> None:
         try:

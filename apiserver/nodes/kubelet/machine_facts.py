@@ -15,7 +15,7 @@ MAX_PODS = 110
 
 
 def read_capacity(root: Path) -> dict[str, str]:
-    """The machine's resources. root: a folder on the disk that the pods use."""
+    """The machine's resources. root: a directory on the disk that the pods use."""
     return {
         "cpu": str(os.cpu_count() or 1),
         "memory": f"{total_memory_bytes() // 1024}Ki",

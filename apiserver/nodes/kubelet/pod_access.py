@@ -15,7 +15,7 @@ from apiserver.client import TimerClock
 from apiserver.nodes.kubelet.log_files import read_log
 from apiserver.nodes.kubelet.monitoring import measured_containers
 from apiserver.nodes.kubelet.pod_worker import PodWorker
-from apiserver.nodes.reports import RefusedError, read_log_query, refuse_waiting
+from apiserver.nodes.reports import RejectedError, read_log_query, reject_waiting
 from apiserver.nodes.runtimes import Attached, Runtime, RuntimeFailure, Usage
 from apiserver.nodes.streaming import send_text, serve_attached, serve_command, serve_ports
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
@@ -23,7 +23,7 @@ from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 SAMPLE_S = 1.0
 MAX_WINDOW_S = 60.0
 MAX_COMMANDS = 500
-"""Commands that may run in a container at once, with and without a client. Further ones are refused."""
+"""Commands that may run in a container at once, with and without a client. Further ones are rejected."""
 
 
 class Measured(NamedTuple):
@@ -54,13 +54,13 @@ class RealPods:
             async with aclosing(read_log(path, query, self._clock, is_running)) as pieces:  # type: ignore[type-var]
                 return await send_text(request, pieces)
         except FileNotFoundError:
-            raise RefusedError(500, f'the log of container "{container}" is gone') from None
+            raise RejectedError(500, f'the log of container "{container}" is gone') from None
 
     async def exec(self, request: web.BaseRequest, pod: PodWorker, container: str) -> web.StreamResponse:
         id = _get_running(pod, container)
         command, flags = request.query.getall("command", []), request.query
         if self._commands[id] >= MAX_COMMANDS:
-            raise RefusedError(500, f'{MAX_COMMANDS} commands run in container "{container}" already')
+            raise RejectedError(500, f'{MAX_COMMANDS} commands run in container "{container}" already')
 
         async def start() -> Attached:
             return await self._runtime.exec(id, command, tty="tty" in flags, stdin="input" in flags)
@@ -110,21 +110,21 @@ class RealPods:
 
 
 def _get_running(pod: PodWorker, container: str) -> str:
-    """The id of a running container in the runtime. Raises RefusedError."""
+    """The id of a running container in the runtime. Raises RejectedError."""
     found = pod.find_run(container)
     if found is None or not pod.machine.lives[container].is_running:
-        raise RefusedError(500, f'container not found ("{container}")')
+        raise RejectedError(500, f'container not found ("{container}")')
     return found[0]
 
 
 def _find_log(pod: PodWorker, container: str, *, previous: bool = False) -> Path:
     if container not in pod.machine.lives:
-        raise RefusedError(404, f"container not found: {container}")
+        raise RejectedError(404, f"container not found: {container}")
     found = pod.find_run(container, previous=previous)
     name = pod.machine.pod["metadata"]["name"]
     if found is None and previous:
-        raise RefusedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
+        raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
     if found is None:
         waiting = pod.machine.lives[container].waiting
-        raise refuse_waiting(name, container, waiting.reason if waiting is not None else "")
+        raise reject_waiting(name, container, waiting.reason if waiting is not None else "")
     return found[1]

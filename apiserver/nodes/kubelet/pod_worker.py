@@ -77,7 +77,7 @@ class Tools(NamedTuple):
     sources: Sources
     services: Informer
     view: RuntimeView
-    # The folder for volumes and logs.
+    # The directory for volumes and logs.
     root: Path
     host: Host
     dns: ClusterDns
@@ -99,12 +99,12 @@ class PodWorker:
         metadata = pod["metadata"]
         self.uid: str = metadata["uid"]
         self.machine = PodMachine(pod, tools.clock.now_s())
-        self.folder = tools.root / "pods" / self.uid
+        self.directory = tools.root / "pods" / self.uid
         self.logs = tools.root / "logs" / f"{metadata['namespace']}_{metadata['name']}_{self.uid}"
         self._tools = tools
         self._on_end = on_end
         self._volumes = Volumes(
-            self.folder / "volumes", tools.client, tools.sources, tools.clock, lambda: self._others.start(self._refresh()),
+            self.directory / "volumes", tools.client, tools.sources, tools.clock, lambda: self._others.start(self._refresh()),
             tools.runtime, tools.root / DRIVERS,
         )  # fmt: skip
         self.tasks: dict[Action, asyncio.Task[None]] = {}
@@ -273,7 +273,7 @@ class PodWorker:
         return await get(container)
 
     async def _prepare_devices(self) -> None:
-        """Raises RuntimeFailure if this can be tried again. Otherwise the pod is refused."""
+        """Raises RuntimeFailure if this can be tried again. Otherwise the pod is rejected."""
         try:
             await self._tools.devices.prepare(self.machine.pod, is_running=self.machine.sandbox is not None)
         except AllocationError as error:
@@ -344,7 +344,7 @@ class PodWorker:
             mounts.append(Mount(path, wanted["mountPath"], read_only, propagation, sub_path))
         has_hosts = any(each.container_path == "/etc/hosts" for each in mounts)
         if not self.machine.pod["spec"].get("hostNetwork") and not has_hosts:
-            hosts = self.folder / "etc-hosts"
+            hosts = self.directory / "etc-hosts"
             hosts.write_text(hosts_file(self.machine.pod, self._facts().pod_address, self._tools.dns.domain))
             mounts.append(Mount(str(hosts), "/etc/hosts"))
         message_file.write_bytes(b"")
@@ -358,8 +358,8 @@ class PodWorker:
         for sandbox in self.machine.sandboxes:
             await self._tools.runtime.remove_sandbox(sandbox.id)
         self._volumes.close()
-        for folder in (self.folder, self.logs):
-            await self._tools.runtime.remove_folder(str(folder))
+        for directory in (self.directory, self.logs):
+            await self._tools.runtime.remove_dir(str(directory))
         await self._status.remove()
 
     async def _refresh(self) -> None:
@@ -414,7 +414,7 @@ class PodWorker:
         return self.logs / name / f"{attempt}.log"
 
     def _message_file(self, name: str, attempt: int) -> Path:
-        return self.folder / "containers" / name / str(attempt)
+        return self.directory / "containers" / name / str(attempt)
 
     def _message(self, ended: Container) -> str:
         """The termination message of a container."""

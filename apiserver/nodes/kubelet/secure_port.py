@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from apiserver.client import Client, Object, ServerUnreachableError
 from apiserver.errors import StatusError
-from apiserver.nodes.reports import RefusedError
+from apiserver.nodes.reports import RejectedError
 from apiserver.protocols.forwarding import is_pod
 from apiserver.protocols.kubelet_socket import ConnectionServer
 from kvcluster.process.listening import listen_tcp, serve_tcp
@@ -45,7 +45,7 @@ SUBRESOURCES = {
 """Permission for one of them is enough. All other paths need "proxy"."""
 
 Check = Callable[["web.BaseRequest"], Awaitable[None]]
-"""Raises RefusedError for a request that is not allowed."""
+"""Raises RejectedError for a request that is not allowed."""
 
 
 class SecurePort:
@@ -65,9 +65,9 @@ class SecurePort:
         self.number: int = self._listening.getsockname()[1]
         self.is_local = ip_address(host).is_loopback
 
-    async def serve(self, build: Callable[[Check], ConnectionServer], folder: Path) -> None:
-        """Serves requests until cancelled. build: creates the server. folder: for the certificate and its key."""
-        context = _build_context(folder, [self._node, self._host], await self._read_authority())
+    async def serve(self, build: Callable[[Check], ConnectionServer], directory: Path) -> None:
+        """Serves requests until cancelled. build: creates the server. directory: for the certificate and its key."""
+        context = _build_context(directory, [self._node, self._host], await self._read_authority())
         server = build(self._check)
         listener = await serve_tcp(server.connect, self._listening, context)
         try:
@@ -91,23 +91,23 @@ class SecurePort:
     # ------------------------------------------------------------------------------------------------ who may
 
     async def _check(self, request: web.BaseRequest) -> None:
-        """Raises RefusedError for a request that is not allowed."""
+        """Raises RejectedError for a request that is not allowed."""
         if is_pod(request.remote or ""):
-            raise RefusedError(403, "Forbidden: pods of this machine use the API server's proxy")
+            raise RejectedError(403, "Forbidden: pods of this machine use the API server's proxy")
         path = request.path.strip("/").partition("/")[0]
         verb = "create" if path in STREAMS else VERBS.get(request.method, "")
         try:
             user = await self._authenticate(request)
             if user is None:
-                raise RefusedError(401, "Unauthorized")
+                raise RejectedError(401, "Unauthorized")
             subresources = SUBRESOURCES.get(path, ("proxy",))
             for subresource in subresources:
                 if await self._allows(user, verb, subresource):
                     return
         except (StatusError, ServerUnreachableError) as error:
-            raise RefusedError(500, f"the API server does not say who may do this: {error}") from error
+            raise RejectedError(500, f"the API server does not say who may do this: {error}") from error
         who = f"user={user['user']}, verb={verb}, resource=nodes, subresource(s)=[{' '.join(subresources)}]"
-        raise RefusedError(403, f"Forbidden ({who})")
+        raise RejectedError(403, f"Forbidden ({who})")
 
     async def _authenticate(self, request: web.BaseRequest) -> Object | None:
         """The user, with the fields of a SubjectAccessReview; None if the request does not prove who sends it."""
@@ -133,18 +133,18 @@ class SecurePort:
     async def _allows(self, user: Object, verb: str, subresource: str) -> bool:
         wanted = {"verb": verb, "version": "v1", "resource": "nodes", "subresource": subresource, "name": self._node}
         review = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview"}
-        answer = await self._client.create(ACCESS_REVIEWS, {**review, "spec": {**user, "resourceAttributes": wanted}})
-        return bool(answer["status"].get("allowed"))
+        response = await self._client.create(ACCESS_REVIEWS, {**review, "spec": {**user, "resourceAttributes": wanted}})
+        return bool(response["status"].get("allowed"))
 
 
-def _build_context(folder: Path, names: Sequence[str], authority: str) -> ssl.SSLContext:
+def _build_context(directory: Path, names: Sequence[str], authority: str) -> ssl.SSLContext:
     """The TLS settings, with a new certificate for these names. authority: signs those of clients, who need not have one."""
     from kvcluster.security.pki import make_self_signed, write_pair  # here, because it loads cryptography
 
-    folder.mkdir(mode=0o700, exist_ok=True)
-    write_pair(folder, "kubelet", make_self_signed(names))
+    directory.mkdir(mode=0o700, exist_ok=True)
+    write_pair(directory, "kubelet", make_self_signed(names))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(folder / "kubelet.crt", folder / "kubelet.key")
+    context.load_cert_chain(directory / "kubelet.crt", directory / "kubelet.key")
     if authority:
         load_ca_bundle(context, authority.encode())
         context.verify_mode = ssl.CERT_OPTIONAL

@@ -1,4 +1,4 @@
-"""The volumes of one pod: folders of this machine that are mounted into its containers.
+"""The volumes of one pod: directories of this machine that are mounted into its containers.
 
     ROOT/pods/UID/volumes/NAME      emptyDir, and volumes whose files come from objects (volume_files.py)
 
@@ -16,7 +16,7 @@ from pathlib import Path
 from apiserver.client import Client, Object, TimerClock, TimerHandle
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.devices import locate
-from apiserver.nodes.kubelet.atomic_folder import write_files
+from apiserver.nodes.kubelet.atomic_writer import write_files
 from apiserver.nodes.pods import (
     FILE_KINDS,
     Files,
@@ -28,7 +28,7 @@ from apiserver.nodes.pods import (
     mount_failure,
 )
 from apiserver.nodes.reports import os_error_text
-from apiserver.nodes.runtimes import Runtime, RuntimeFailure, make_folder
+from apiserver.nodes.runtimes import Runtime, RuntimeFailure, make_dir
 from apiserver.objects.meta import int_value, parse_time
 
 log = logging.getLogger(__name__)
@@ -50,13 +50,13 @@ _CHECKS: dict[str, tuple[Callable[[Path], bool], str]] = {
 class Volumes:
     """The volumes of a pod.
 
-    folder     contains them
+    directory     contains them
     client     for tokens of service accounts
     sources    the objects whose content becomes files
     on_change  called when `refresh` has to write files again
     runtime    mounts volumes in memory
-    root       the folder for drivers, to which some hostPath volumes lead
-    paths      the folder or file of each volume
+    root       the directory for drivers, to which some hostPath volumes lead
+    paths      the directory or file of each volume
     updated    the names of volumes whose files the kubelet writes. Containers may only read them: a link that a container puts
                there could lead the kubelet to other files of the machine
     images     the ids of the images that are volumes, by the names of the volumes. The caller pulls them
@@ -64,7 +64,7 @@ class Volumes:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         client: Client,
         sources: Sources,
         clock: TimerClock,
@@ -75,7 +75,7 @@ class Volumes:
         self.paths: dict[str, Path] = {}
         self.updated: set[str] = set()
         self.images: dict[str, str] = {}
-        self._folder = folder
+        self._directory = directory
         self._client = client
         self._sources = sources
         self._clock = clock
@@ -96,7 +96,7 @@ class Volumes:
                 raise mount_failure(volume, error) from error
 
     async def find(self, name: str, sub_path: str) -> tuple[str, str]:
-        """The host_path and the sub_path of a Mount. If there is nothing at the sub_path, a folder is created.
+        """The host_path and the sub_path of a Mount. If there is nothing at the sub_path, a directory is created.
 
         Links are resolved now, so that a sub_path of a ConfigMap is not updated. Raises RuntimeFailure.
         """
@@ -109,7 +109,7 @@ class Volumes:
             if name in self._memory_options:  # its contents are those that containers see
                 found = await self._runtime.mount_memory(path, self._memory_options[name], sub_path)
             else:
-                found = make_folder(path, sub_path)
+                found = make_dir(path, sub_path)
         except (OSError, RuntimeFailure) as error:
             why = os_error_text(error) if isinstance(error, OSError) else error.message
             text = f'failed to prepare subPath for volumeMount "{name}" of container: {why}'
@@ -133,7 +133,7 @@ class Volumes:
             self._renewal = None
 
     async def _make(self, facts: PodFacts, volume: Object) -> Path:
-        path = self._folder / volume["name"]
+        path = self._directory / volume["name"]
         group = (facts.pod["spec"].get("securityContext") or {}).get("fsGroup")
         own_group = group if group is not None and os.getuid() == 0 else -1
         if _has_files(volume):
@@ -189,7 +189,7 @@ class Volumes:
         self._renewal = self._clock.routine.call_later(delay_s, self._on_change)
 
     async def _claimed(self, pod: Object, volume: Object) -> Path:
-        """The folder of the persistent volume that is bound to the claim."""
+        """The directory of the persistent volume that is bound to the claim."""
         found = await find_claimed(pod, volume, self._sources.find)
         place = found["spec"].get("hostPath") or found["spec"].get("local")
         if place is None:

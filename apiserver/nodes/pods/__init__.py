@@ -11,7 +11,7 @@ volume_files        what volumes consist of: files that come from ConfigMaps, Se
 """
 
 from apiserver.nodes.pods.actions import Action, Failure
-from apiserver.nodes.pods.container_checks import check_user, refuse_image
+from apiserver.nodes.pods.container_checks import check_user, reject_image
 from apiserver.nodes.pods.container_life import IMAGE, POD, RESOURCES
 from apiserver.nodes.pods.environment import CONFIG_ERROR, Find, build_environment, expand, expand_sub_path
 from apiserver.nodes.pods.pod_fields import PodFacts

@@ -1,4 +1,4 @@
-"""What a node checks before it starts a container, and the errors of containers that it refuses. Pure.
+"""What a node checks before it starts a container, and the errors of containers that it rejects. Pure.
 
 Source of the rules and texts: Kubernetes pkg/kubelet/kuberuntime/security_context.go and pkg/kubelet/images.
 """
@@ -20,7 +20,7 @@ _REFERENCE = re.compile(
 )
 
 
-def refuse_image(image: str) -> Failure | None:
+def reject_image(image: str) -> Failure | None:
     """The failure of a pull if the name is no image reference, which has lower-case letters and at most one tag; else None."""
     if _REFERENCE.fullmatch(image):
         return None

@@ -19,7 +19,7 @@ from apiserver.nodes.reports import os_error_text
 from apiserver.nodes.runtimes import RuntimeFailure, read_beneath
 
 MAX_BYTES = 1 << 20
-"""A file that is longer is refused."""
+"""A file that is longer is rejected."""
 _ENTRY = re.compile(
     r"[ \t]*(?:(?:#.*)?|(?P<name>[^=\s#](?:[^=\n]*[^=\s])?)=(?:'(?P<value>[^']*)'(?:[ \t]+#.*|[ \t]*)|[ \t]+(?:#.*)?))(?:\n|\Z)"
 )
@@ -63,7 +63,7 @@ def expand_sub_path(mount: Object, variables: Mapping[str, str]) -> str:
 async def build_environment(
     facts: PodFacts, container: Object, services: Iterable[Object], find: Find, volumes: Mapping[str, Path] = {}
 ) -> dict[str, str]:
-    """services: of all namespaces. volumes: the folders of the pod's volumes.
+    """services: of all namespaces. volumes: the directories of the pod's volumes.
 
     Raises RuntimeFailure if a referenced object, file or key does not exist.
     """

@@ -52,7 +52,7 @@ class PodMachine:
     is_ending         whether nothing is started any more
     is_over           whether nothing runs any more, or will run again
     has_final_status  whether an earlier kubelet has reported the end of the pod
-    is_rejected       whether the pod was refused
+    is_rejected       whether the pod was rejected
     is_restarting     whether all containers are being ended so that they run again
     was_initialized   whether this has happened before
     reason, message   for the status, if the pod has failed as a whole

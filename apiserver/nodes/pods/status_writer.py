@@ -96,10 +96,10 @@ class StatusWriter:
         """Writes until the status is up to date."""
         try:
             while self._written is not self.status or self.is_overwritten:
-                answer = await self._send(self._patch)
-                if answer is None:
+                response = await self._send(self._patch)
+                if response is None:
                     return
-                self.version, self._accepted = _version(answer), answer["status"]
+                self.version, self._accepted = _version(response), response["status"]
         finally:
             self._writing = None
 
@@ -108,13 +108,13 @@ class StatusWriter:
         before = None if self.is_overwritten else self._stored
         patch = {"metadata": {"uid": metadata["uid"]}, "status": patch_of(status, before)}
         self._stored = None
-        answer = await self._client.patch_status("pods", metadata["name"], patch, metadata["namespace"])
+        response = await self._client.patch_status("pods", metadata["name"], patch, metadata["namespace"])
         self._written = self._stored = status
-        return answer
+        return response
 
     async def _send(self, send: Callable[[], Awaitable[Object]]) -> Object | None:
         """Returns the answer; None if the pod is gone, or another one has its name."""
-        failures, refusal = 0, ""
+        failures, rejection = 0, ""
         while True:
             try:
                 async with self._room:
@@ -123,8 +123,8 @@ class StatusWriter:
                 if error.code in (404, 409):
                     log.debug("%s: %s", key_of(self._pod), error)
                     return None
-                if error.code != 429 and error.code < 500 and str(error) != refusal:
-                    refusal = str(error)
+                if error.code != 429 and error.code < 500 and str(error) != rejection:
+                    rejection = str(error)
                     log.error("%s: %s", key_of(self._pod), error)
             except ServerUnreachableError:
                 pass

@@ -29,12 +29,12 @@ table {table} {{
   chain from_node {{ type nat hook output priority -100; jump find; }}
   chain hide_client {{ masquerade; }}
   chain answers {{ type nat hook postrouting priority srcnat; ct status dnat {hide}; }}
-  chain refuse {{
+  chain no_endpoints {{
     ip daddr {services} meta l4proto tcp reject with tcp reset
     ip daddr {services} reject
   }}
-  chain refuse_pods {{ type filter hook forward priority filter; jump refuse; }}
-  chain refuse_node {{ type filter hook output priority filter; jump refuse; }}
+  chain no_endpoints_pods {{ type filter hook forward priority filter; jump no_endpoints; }}
+  chain no_endpoints_node {{ type filter hook output priority filter; jump no_endpoints; }}
 }}
 """
 
@@ -68,7 +68,7 @@ def build_frame(nodes: str, service_range: str, *, hides_clients: bool) -> str:
 
 
 def build_rules(ports: Iterable[ServicePort]) -> Rules:
-    """A port without endpoints has no rules: connections to it are refused. For the same address, the first port wins."""
+    """A port without endpoints has no rules: connections to it are rejected. For the same address, the first port wins."""
     rules = Rules({}, set(), {})
     for port in ports:
         if not port.endpoints:

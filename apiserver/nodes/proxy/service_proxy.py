@@ -148,7 +148,7 @@ class ServiceProxy:
             self._warn("Services have no addresses: the program `nft` is missing (package nftables).")
         except subprocess.CalledProcessError as error:
             errors = error.stderr.decode(errors="replace").strip()
-            self._warn(f"Services have no addresses: `nft` refused their rules: {errors}")
+            self._warn(f"Services have no addresses: `nft` rejected their rules: {errors}")
         except OSError as error:
             self._warn(f"Services have no addresses: `nft` cannot be started: {error}")
         await self._clock.sleep(RETRY_S)

@@ -47,7 +47,7 @@ class NodeRegistration:
         """Creates the Node and its Lease, or updates them if they exist. Returns the Node.
 
         Waits for an API server that is still starting. build: returns the Node with its status; called for each attempt.
-        keeps_node: a Node that exists keeps its labels, and its status if it is ready. Raises StatusError if the server refuses
+        keeps_node: a Node that exists keeps its labels, and its status if it is ready. Raises StatusError if the server rejects
         the node for good (forbidden or invalid).
         """
         failures = 0

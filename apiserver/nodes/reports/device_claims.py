@@ -18,26 +18,26 @@ from apiserver.objects.placement import (
 )
 
 
-class ClaimRefusedError(Exception):
+class ClaimRejectedError(Exception):
     """Why the kubelet does not prepare the devices of a claim, for an event."""
 
 
 async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]]) -> AsyncIterator[tuple[str, Object]]:
-    """Each claim of a pod, with its name in the pod. get: (name, namespace) → the claim. Raises ClaimRefusedError."""
+    """Each claim of a pod, with its name in the pod. get: (name, namespace) → the claim. Raises ClaimRejectedError."""
     extended = extended_resource_claim(pod)
     for wanted in [*pod_claims(pod), *([PodClaim("", extended, "")] if extended else [])]:
         claim = None
         with ignoring("NotFound"):
             if wanted.claim_name:
                 claim = await get(wanted.claim_name, pod["metadata"]["namespace"])
-        refusal = _refuse_claim(pod, wanted, claim)
-        if refusal or claim is None:
-            raise ClaimRefusedError(refusal)
+        rejection = _reject_claim(pod, wanted, claim)
+        if rejection or claim is None:
+            raise ClaimRejectedError(rejection)
         yield wanted.name, claim
 
 
-def _refuse_claim(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
-    """The text of ClaimRefusedError; "" if the pod may use the claim.
+def _reject_claim(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
+    """The text of ClaimRejectedError; "" if the pod may use the claim.
 
     claim: the ResourceClaim of the name in `wanted`; None if there is none.
     """

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from apiserver.objects.meta import parse_time
 
 
-class RefusedError(Exception):
+class RejectedError(Exception):
     """status, text: the HTTP response, with a kubelet's text. status 0: the connection is closed without a response."""
 
     def __init__(self, status: int, text: str) -> None:
@@ -19,10 +19,10 @@ class RefusedError(Exception):
 _PULL_FAILURES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 
 
-def refuse_waiting(pod: str, container: str, reason: str) -> RefusedError:
+def reject_waiting(pod: str, container: str, reason: str) -> RejectedError:
     """The error for the log of a container that has not started. reason: from its status; "" while it is being created."""
     why = _PULL_FAILURES.get(reason, reason or "ContainerCreating")
-    return RefusedError(400, f'container "{container}" in pod "{pod}" is waiting to start: {why}')
+    return RejectedError(400, f'container "{container}" in pod "{pod}" is waiting to start: {why}')
 
 
 class LogQuery(NamedTuple):
@@ -44,11 +44,11 @@ class LogQuery(NamedTuple):
 
 
 def read_log_query(query: Mapping[str, str], now_s: float) -> LogQuery:
-    """Parses the query parameters. Raises RefusedError for an invalid number or time."""
+    """Parses the query parameters. Raises RejectedError for an invalid number or time."""
     try:
         return _read(query, now_s)
     except ValueError as error:
-        raise RefusedError(400, str(error)) from error
+        raise RejectedError(400, str(error)) from error
 
 
 def _read(query: Mapping[str, str], now_s: float) -> LogQuery:

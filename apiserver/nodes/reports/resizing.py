@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
+from apiserver.nodes.reports.admit import ResizeObjection
 from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, Readiness
-from apiserver.nodes.reports.room import ResizeObjection
 from apiserver.objects.meta import Object, encode, format_quantity, parse_quantity, quantity_family
 from apiserver.objects.placement import (
     RESIZE_PENDING,

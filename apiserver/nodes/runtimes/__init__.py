@@ -18,13 +18,6 @@ from typing import TYPE_CHECKING
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.nodes.runtimes.inside.beneath import (
-        make_folder,
-        open_beneath,
-        path_of,
-        read_beneath,
-        resolve_beneath,
-    )
     from apiserver.nodes.runtimes.interface import (
         Attached,
         Container,
@@ -48,6 +41,13 @@ if TYPE_CHECKING:
     )
     from apiserver.nodes.runtimes.machine import architecture, read_resolver
     from apiserver.nodes.runtimes.requirements import can_protect_files, missing_packages
+    from apiserver.nodes.runtimes.sandbox.safe_open import (
+        make_dir,
+        open_beneath,
+        path_of,
+        read_beneath,
+        resolve_beneath,
+    )
 
 __all__ = [
     "Attached",
@@ -70,7 +70,7 @@ __all__ = [
     "architecture",
     "can_protect_files",
     "full_name",
-    "make_folder",
+    "make_dir",
     "missing_packages",
     "open_beneath",
     "path_of",
@@ -84,7 +84,7 @@ if not TYPE_CHECKING:
     __getattr__ = lazy_getattr(
         __name__,
         interface=__all__,
-        **{"inside.beneath": ["make_folder", "open_beneath", "path_of", "read_beneath", "resolve_beneath"]},
+        **{"sandbox.safe_open": ["make_dir", "open_beneath", "path_of", "read_beneath", "resolve_beneath"]},
         machine=["architecture", "read_resolver"],
         requirements=["can_protect_files", "missing_packages"],
     )

@@ -1,6 +1,6 @@
 """The interface of all container runtimes: a protocol with the methods of CRI, and its records.
 
-A sandbox is the environment that the containers of one pod share: address, hostname, log folder. The order of calls for a pod:
+A sandbox is the environment that the containers of one pod share: address, hostname, log directory. The order of calls for a pod:
 
     pull_image ─► run_sandbox ─► create_container ─► start_container … stop_container ─► remove_container
                                                                     … stop_sandbox   ─► remove_sandbox
@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Literal, NamedTuple, Protocol
 
-from apiserver.nodes.runtimes.inside.kernel_files import MASKED_PATHS, READ_ONLY_PATHS
+from apiserver.nodes.runtimes.sandbox.masked_paths import MASKED_PATHS, READ_ONLY_PATHS
 
 
 class RuntimeFailure(Exception):
@@ -57,7 +57,7 @@ class PortMapping(NamedTuple):
 class SandboxConfig(NamedTuple):
     """The environment that the containers of a pod share.
 
-    log_folder           an absolute path; the runtime makes it
+    log_dir           an absolute path; the runtime makes it
     attempt              counts the sandboxes of the pod
     host_network         the pod has the node's addresses, and keeps its hostname
     host_pid, host_ipc   it sees the node's processes and shared memory
@@ -71,7 +71,7 @@ class SandboxConfig(NamedTuple):
     namespace: str
     uid: str
     hostname: str
-    log_folder: str
+    log_dir: str
     attempt: int = 0
     host_network: bool = False
     host_pid: bool = False
@@ -105,10 +105,10 @@ class Sandbox(NamedTuple):
 
 
 class Mount(NamedTuple):
-    """A file or folder of the node in a container. The runtime creates missing parts of container_path.
+    """A file or directory of the node in a container. The runtime creates missing parts of container_path.
 
     propagation: "None", "HostToContainer" or "Bidirectional".
-    sub_path: a file or folder below host_path. Containers may replace what is there, so the runtime follows no links in it.
+    sub_path: a file or directory below host_path. Containers may replace what is there, so the runtime follows no links in it.
     """
 
     host_path: str
@@ -169,7 +169,7 @@ class ContainerConfig(NamedTuple):
     """The configuration of a new container.
 
     image                an id from pull_image or find_image
-    log_path             relative to the log_folder of the sandbox
+    log_path             relative to the log_dir of the sandbox
     attempt              how often the container was restarted
     command, args        replace the image's entrypoint and command; empty: those of the image
     stdin_once           stdin ends when the first `attach` does, but not with a terminal
@@ -314,21 +314,21 @@ class Runtime(Protocol):
 
     async def list_sandboxes(self) -> list[Sandbox]: ...
 
-    async def mount_memory(self, folder: str, options: str, sub_path: str = "") -> str:
-        """Makes an empty folder a file system in memory, as containers see it, until the folder is deleted. May be repeated.
+    async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
+        """Makes an empty directory a file system in memory, as containers see it, until the directory is deleted. May be repeated.
 
-        options: as in tmpfs(5), such as "size=1048576,mode=777". sub_path: a folder in it, which is created if it does not exist.
+        options: as in tmpfs(5), such as "size=1048576,mode=777". sub_path: a directory in it, which is created if it does not exist.
         Returns the sub_path for `Mount`. This process may see other contents there.
         """
 
-    async def mount_image(self, image: str, folder: str, sub_path: str = "") -> str:
-        """Makes an empty folder show the files of an image, as containers see it, until the folder is deleted. May be repeated.
+    async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
+        """Makes an empty directory show the files of an image, as containers see it, until the directory is deleted. May be repeated.
 
         image: an id from pull_image. Returns the sub_path for `Mount`, with its links resolved.
         """
 
-    async def remove_folder(self, path: str) -> None:
-        """Removes a folder of the node with all that containers have written to it, also as other users."""
+    async def remove_dir(self, path: str) -> None:
+        """Removes a directory of the node with all that containers have written to it, also as other users."""
 
     async def create_container(self, sandbox_id: str, config: ContainerConfig) -> str:
         """Returns the id of the new container."""

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from apiserver.nodes.runtimes.inside import kernel
+from apiserver.nodes.runtimes.sandbox import kernel
 
 _PROCESS = {"util-linux": ("unshare",), "nftables": ("nft",)}
 PROGRAMS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
@@ -22,20 +22,20 @@ PROGRAMS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     },
 }
 """The needed programs of each package, by runtime."""
-SYSTEM_FOLDERS = "/usr/sbin:/sbin"
-"""Folders with programs that ordinary users often lack in their PATH."""
-PLUGIN_FOLDERS = ("/usr/lib/cni", "/opt/cni/bin")
+SYSTEM_DIRS = "/usr/sbin:/sbin"
+"""Directories with programs that ordinary users often lack in their PATH."""
+PLUGIN_DIRS = ("/usr/lib/cni", "/opt/cni/bin")
 """Where the CNI plugins are, which connect pods to a network: on Debian, and elsewhere."""
 _PLUGINS = ("bridge", "host-local", "loopback")
 _PT_INTERP = 3
 
 
 def search_path() -> str:
-    """The folders in which programs for the nodes are searched, as a value of PATH."""
-    return f"{os.environ.get('PATH', os.defpath)}:{SYSTEM_FOLDERS}"
+    """The directories in which programs for the nodes are searched, as a value of PATH."""
+    return f"{os.environ.get('PATH', os.defpath)}:{SYSTEM_DIRS}"
 
 
-def missing_packages(runtime: str, path: str = "", plugin_folders: Sequence[str] = PLUGIN_FOLDERS) -> list[str]:
+def missing_packages(runtime: str, path: str = "", plugin_dirs: Sequence[str] = PLUGIN_DIRS) -> list[str]:
     """The Debian packages that a runtime needs, and that are not installed. runtime: "process" or "cri".
 
     path: where programs are searched; "": `search_path`.
@@ -47,7 +47,7 @@ def missing_packages(runtime: str, path: str = "", plugin_folders: Sequence[str]
         if any(shutil.which(program, path=path) is None for program in programs)
     ]
     if runtime == "cri":
-        missing += [] if find_plugins(plugin_folders) else ["containernetworking-plugins"]
+        missing += [] if find_plugins(plugin_dirs) else ["containernetworking-plugins"]
         missing += [] if find_busybox(path) else ["busybox-static"]
     return missing
 
@@ -62,18 +62,18 @@ def can_protect_files() -> bool:
         return False
 
 
-def find_plugins(folders: Sequence[str] = PLUGIN_FOLDERS) -> str | None:
-    """The folder of the CNI plugins."""
-    for folder in folders:
-        if all(os.access(f"{folder}/{plugin}", os.X_OK) for plugin in _PLUGINS):
-            return folder
+def find_plugins(directories: Sequence[str] = PLUGIN_DIRS) -> str | None:
+    """The directory of the CNI plugins."""
+    for directory in directories:
+        if all(os.access(f"{directory}/{plugin}", os.X_OK) for plugin in _PLUGINS):
+            return directory
     return None
 
 
 def find_busybox(path: str = "") -> Path | None:
     """A busybox that runs without libraries, and so in an image that contains nothing else. path: see `missing_packages`."""
-    for folder in (path or search_path()).split(":"):
-        file = shutil.which("busybox", path=folder)
+    for directory in (path or search_path()).split(":"):
+        file = shutil.which("busybox", path=directory)
         if file is not None and is_static(Path(file)):
             return Path(file)
     return None

@@ -12,7 +12,7 @@ from copy import deepcopy
 from typing import Any, TypeVar
 
 from apiserver.client import Object, key_of
-from apiserver.nodes.reports import LogQuery, RefusedError
+from apiserver.nodes.reports import LogQuery, RejectedError
 from apiserver.nodes.simulated.container_logs import Line, Log, read_log
 
 logger = logging.getLogger(__name__)
@@ -46,7 +46,7 @@ async def answered_log(
 ) -> AsyncIterator[AsyncIterator[bytes]]:
     """The log in pieces. Requests with `follow` get each line when it is yielded; others get all lines at the end.
 
-    Raises RefusedError if the function raises an error before it returns or yields a line.
+    Raises RejectedError if the function raises an error before it returns or yields a line.
     """
     log, loop = Log(), asyncio.get_running_loop()
 
@@ -76,7 +76,7 @@ async def answered_log(
     try:
         await (begun.wait() if query.follow else asyncio.wait({copying}))
         if copying.done() and (error := copying.exception()) is not None and not log.lines:
-            raise RefusedError(500, f"the function that gives the log raised {error!r}")
+            raise RejectedError(500, f"the function that gives the log raised {error!r}")
         yield read_log(log, query, log.lines)
     finally:
         copying.cancel()

@@ -12,7 +12,7 @@ from copy import deepcopy
 from aiohttp import web
 
 from apiserver.client import Object, key_of
-from apiserver.nodes.reports import RefusedError
+from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.runtimes import RuntimeFailure
 from apiserver.nodes.simulated.answers import ExecFunction, call_in_thread
 from apiserver.nodes.simulated.container_logs import check_started
@@ -28,12 +28,12 @@ QUIET_S = 1.0
 async def run_command(
     request: web.BaseRequest, pod: Object, container: str, answer: ExecFunction | None
 ) -> web.StreamResponse:
-    """Serves an exec request. answer: the function; None if there is none for this container. Raises RefusedError."""
+    """Serves an exec request. answer: the function; None if there is none for this container. Raises RejectedError."""
     if answer is None:
         text = "no command runs in a simulated pod, unless a function answers it: PodSelection.on_exec"
-        raise RefusedError(400, text)
+        raise RejectedError(400, text)
     if not _is_running(pod, container):
-        raise RefusedError(500, f'container not found ("{container}")')
+        raise RejectedError(500, f'container not found ("{container}")')
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"
 
     async def start() -> AnsweredCommand:
@@ -45,7 +45,7 @@ async def run_command(
 def _is_running(pod: Object, container: str) -> bool:
     try:
         return "running" in (check_started(pod, container, previous=False).get("state") or {})
-    except RefusedError:
+    except RejectedError:
         return False
 
 

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.reports import LogQuery, RefusedError, refuse_waiting
+from apiserver.nodes.reports import LogQuery, RejectedError, reject_waiting
 from apiserver.objects.meta import format_micro_time, parse_time
 
 LOGS = "nodes.kvcluster/logs"
@@ -87,7 +87,7 @@ class ContainerLogs:
                 log.wake()
 
     def open(self, pod: Object, container: str, query: LogQuery) -> AsyncIterator[bytes]:
-        """Returns the log in pieces. Raises RefusedError at once if it cannot be read."""
+        """Returns the log in pieces. Raises RejectedError at once if it cannot be read."""
         status = check_started(pod, container, previous=query.previous)
         waiting = (status.get("state") or {}).get("waiting")
         log = self._find(pod, container)
@@ -95,7 +95,7 @@ class ContainerLogs:
             if log.previous is None and not ((status.get("lastState") or {}).get("terminated")):
                 name = pod["metadata"]["name"]
                 text = f'previous terminated container "{container}" in pod "{name}" not found'
-                raise RefusedError(400, text)
+                raise RejectedError(400, text)
             # If a container waits for its next start, its last run is both the current and the previous one.
             lines = log.lines if waiting is not None else log.previous or deque()
             return read_log(log, query._replace(follow=False), lines)
@@ -169,13 +169,13 @@ async def read_log(log: Log, query: LogQuery, lines: deque[Line]) -> AsyncIterat
 
 
 def check_started(pod: Object, container: str, *, previous: bool) -> Object:
-    """Returns the status of a container that has a log. Raises RefusedError."""
+    """Returns the status of a container that has a log. Raises RejectedError."""
     status = _find_status(pod, container)
     if container not in _container_names(pod):
-        raise RefusedError(404, f"container not found: {container}")
+        raise RejectedError(404, f"container not found: {container}")
     waiting = ((status or {}).get("state") or {}).get("waiting")
     if status is None or (waiting is not None and not previous and not (status.get("lastState") or {})):
-        raise refuse_waiting(pod["metadata"]["name"], container, (waiting or {}).get("reason") or "")
+        raise reject_waiting(pod["metadata"]["name"], container, (waiting or {}).get("reason") or "")
     return status
 
 

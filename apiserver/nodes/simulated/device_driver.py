@@ -50,7 +50,7 @@ class DeviceDriver:
         self._beginning = asyncio.Lock()
 
     async def publish(self, devices: NodeDevices, node: str, uid: str) -> None:
-        """Creates and updates the objects. uid: of the Node. Raises StatusError if the server refuses one."""
+        """Creates and updates the objects. uid: of the Node. Raises StatusError if the server rejects one."""
         pools: dict[Pool, Objects] = {}
         for spec in devices.slices():
             pools.setdefault((spec["driver"], spec["pool"]["name"]), []).extend(_split(spec))
@@ -145,7 +145,7 @@ class DeviceDriver:
 
 
 async def try_devices(client: Client, devices: NodeDevices) -> None:
-    """Raises StatusError if the server would refuse one of the objects."""
+    """Raises StatusError if the server would reject one of the objects."""
     await DeviceDriver(client).publish(devices, "node-0", "00000000-0000-0000-0000-000000000000")
 
 

@@ -80,7 +80,7 @@ class DeviceHandle:
         self._on_change(self._node.name)
 
     async def _publish(self) -> None:
-        """If the server refuses the change, for example because of an invalid taint, the device recovers."""
+        """If the server rejects the change, for example because of an invalid taint, the device recovers."""
         try:
             await self._nodes.publish_devices(self._node)
         except StatusError:

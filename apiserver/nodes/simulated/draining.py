@@ -1,6 +1,6 @@
 """Cordons a node and evicts its pods, as `kubectl drain` does.
 
-Source of the rules: kubectl pkg/drain. A refused eviction is repeated when a disruption budget of the namespace has changed, and
+Source of the rules: kubectl pkg/drain. A rejected eviction is repeated when a disruption budget of the namespace has changed, and
 after RETRY_S of real time, because a test cannot advance its clock while it waits here.
 """
 

@@ -29,7 +29,7 @@ from apiserver.client import (
 from apiserver.errors import StatusError
 from apiserver.nodes.pods import Failure, Sources
 from apiserver.nodes.registration import NODES
-from apiserver.nodes.reports import RefusedError, find_objection
+from apiserver.nodes.reports import RejectedError, find_objection
 from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
@@ -171,7 +171,7 @@ class Fleet:
         pod = self._pods.get(name, namespace)
         node = None if pod is None else self._nodes.find_present(pod["spec"].get("nodeName") or "")
         if node is not None and node.failed:
-            raise RefusedError(0, f"the kubelet of {node.name} is silent")
+            raise RejectedError(0, f"the kubelet of {node.name} is silent")
         return None if node is None else pod
 
     # ------------------------------------------------------------------------------------------------ events
@@ -202,7 +202,7 @@ class Fleet:
         return self._pods.store.by_index(_NODE_INDEX, node)
 
     def _find_objection(self, pod: Object) -> Failure | None:
-        """Why the node refuses a pod: earlier ones use its port, or the room that no scheduler has kept for it."""
+        """Why the node rejects a pod: earlier ones use its port, or the room that no scheduler has kept for it."""
         if find_condition(pod, "PodScheduled") is not None and not host_ports(pod["spec"]):
             return None
         node = pod["spec"]["nodeName"]

@@ -67,7 +67,7 @@ class NodeHandle:
     async def devices(self, devices: Devices) -> None:
         """Gives the node these devices instead of its present ones: a preset, a file, YAML text, objects, or several of these.
 
-        Raises ManifestError, and StatusError if the server refuses an object.
+        Raises ManifestError, and StatusError if the server rejects an object.
         """
         await self._nodes.replace_devices(self._node, DeviceSource(devices))
 

@@ -324,7 +324,7 @@ class SimulatedNodes:
             self.queue.add(node.name)
 
     async def publish_devices(self, node: SimulatedNode) -> None:
-        """Lets the drivers of the node publish its devices as they are now. Raises StatusError if the server refuses them."""
+        """Lets the drivers of the node publish its devices as they are now. Raises StatusError if the server rejects them."""
         if node.devices.must_be_prepared:
             self.device_status.prepare_claims()
         node.published = node.uid  # before the requests: a slice that is lost meanwhile resets it

@@ -9,7 +9,7 @@ from typing import Any
 from aiohttp import web
 
 from apiserver.client import Object
-from apiserver.nodes.reports import RefusedError, read_log_query
+from apiserver.nodes.reports import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.answers import answered_log
 from apiserver.nodes.simulated.commands import run_command
@@ -42,19 +42,19 @@ class SimulatedPods:
 
     async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         query = read_log_query(request.query, self._now_s())
-        answer = self._find_answer("on_logs", pod, container)
-        if answer is None:
+        response = self._find_answer("on_logs", pod, container)
+        if response is None:
             async with aclosing(self._logs.open(pod, container, query)) as pieces:  # type: ignore[type-var]
                 return await send_text(request, pieces)
         check_started(pod, container, previous=query.previous)
-        async with answered_log(answer, pod, container, query, self._now_s) as pieces:
+        async with answered_log(response, pod, container, query, self._now_s) as pieces:
             return await send_text(request, pieces)
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         return await run_command(request, pod, container, self._find_answer("on_exec", pod, container))
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        raise RefusedError(400, "simulated pods have no containers that could be attached to")
+        raise RejectedError(400, "simulated pods have no containers that could be attached to")
 
     async def read_usage(self) -> PodUsage:
         """The usage of each container: from a rule, from annotations of the pod, or else the container's requests."""
@@ -81,7 +81,7 @@ class SimulatedPods:
         }
 
     async def forward_ports(self, request: web.BaseRequest, pod: Object) -> web.StreamResponse:
-        raise RefusedError(400, "simulated pods have no ports")
+        raise RejectedError(400, "simulated pods have no ports")
 
 
 def _usage(pod: Object, container: Object) -> ContainerUsage:

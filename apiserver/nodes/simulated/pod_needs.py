@@ -23,7 +23,7 @@ from apiserver.nodes.pods import (
     find_claimed,
     mount_failure,
 )
-from apiserver.nodes.reports import ClaimRefusedError, claim_statuses, read_claims
+from apiserver.nodes.reports import ClaimRejectedError, claim_statuses, read_claims
 from apiserver.nodes.runtimes import RuntimeFailure
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode
@@ -108,9 +108,9 @@ class PodNeeds:
                 for driver in {device["driver"] for device in devices[name]} - node.devices.drivers:
                     found, _ = await self._client.list_all(SLICES, field_selector=f"spec.driver={driver}")
                     if not found:
-                        raise ClaimRefusedError(f"DRA driver {driver} is not registered")
-        except ClaimRefusedError as refusal:
-            text = f"Failed to prepare dynamic resources: prepare dynamic resources: {refusal}"
+                        raise ClaimRejectedError(f"DRA driver {driver} is not registered")
+        except ClaimRejectedError as rejection:
+            text = f"Failed to prepare dynamic resources: prepare dynamic resources: {rejection}"
             raise RuntimeFailure("FailedPrepareDynamicResources", text) from None
         return {each["name"]: _describe(each, devices) for each in pod["spec"]["containers"]} if devices else {}
 

@@ -14,7 +14,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.pods import Failure, refuse_image
+from apiserver.nodes.pods import Failure, reject_image
 from apiserver.nodes.simulated.annotations import (
     COMPLETE_AFTER,
     EXIT_CODE,
@@ -133,7 +133,7 @@ def _program_of(container: Object, unknown: End) -> Program:
 @lru_cache(maxsize=1024)  # called for each change of a pod
 def _program(image: str, words: tuple[str, ...], unknown: End) -> Program:
     """words: command and args; (): the image's program. unknown: the end of programs that are not known."""
-    pull_failure = refuse_image(image)
+    pull_failure = reject_image(image)
     if pull_failure is None and is_missing(image):
         pull_failure = Failure("", not_found(image))
     end = (

@@ -74,7 +74,7 @@ class Tools(NamedTuple):
     requests: asyncio.Semaphore
     # Returns why a pod cannot be resized now.
     find_resize_objection: Callable[[Object], ResizeObjection | None]
-    # Returns why the node refuses a pod.
+    # Returns why the node rejects a pod.
     find_objection: Callable[[Object], Failure | None]
 
 

@@ -24,7 +24,7 @@ JITTER_S, MAX_JITTER_S = 0.001, 0.1
 """How long a pod takes to start, and a container to stop: a random time, up to JITTER_S for each pod that is busy. So thousands
 of pods do not write their status together, and a test with one pod does not wait."""
 REJECT_AFTER_S = 1.0
-"""How long a pod that its node refuses waits for its end: a controller may replace it at once, for ever."""
+"""How long a pod that its node rejects waits for its end: a controller may replace it at once, for ever."""
 
 
 class PodRuns:

@@ -24,7 +24,7 @@ from apiserver.nodes.runtimes import Attached, RuntimeFailure
 from apiserver.nodes.streaming.channels import V5, ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Stream, work_for
-from apiserver.protocols.upgrading import choose_protocol, refuse_protocol, upgrade_to_spdy
+from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_socket
 from kvcluster.process.tasks import end_tasks
 
@@ -62,7 +62,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
     match request.headers.get("Upgrade", "").lower():
         case "websocket":
             if (protocol := choose_protocol(request, SOCKET_PROTOCOLS)) is None:
-                return refuse_protocol(request, SOCKET_PROTOCOLS)
+                return reject_protocol(request, SOCKET_PROTOCOLS)
             socket = await upgrade_to_socket(request, protocol)
             channels = ChannelSession(socket, protocol, len(CHANNELS))
             await channels.greet(min(CHANNELS.index(name) for name in wanted & {"stdout", "stderr", "error"}))
@@ -73,7 +73,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
             return socket.response
         case "spdy/3.1":
             if (protocol := choose_protocol(request, SPDY_PROTOCOLS)) is None:
-                return refuse_protocol(request, SPDY_PROTOCOLS)
+                return reject_protocol(request, SPDY_PROTOCOLS)
             connection = await upgrade_to_spdy(request, protocol)
             session = SpdySession(connection)
             await work_for(session, _connect_opened(wanted, session, start, is_command=is_command))

@@ -18,7 +18,7 @@ from typing import Any, Protocol, TypeVar
 
 from aiohttp import web
 
-from apiserver.nodes.reports import RefusedError
+from apiserver.nodes.reports import RejectedError
 from apiserver.protocols.pod_usage import PodUsage, encode_summary
 
 SHUTDOWN_S = 0.2
@@ -27,7 +27,7 @@ _Given = TypeVar("_Given", contravariant=True)
 
 
 class PodAccess(Protocol[_Given]):
-    """A kubelet's part of the API. Each method responds to a request, or raises RefusedError."""
+    """A kubelet's part of the API. Each method responds to a request, or raises RejectedError."""
 
     async def send_log(self, request: web.BaseRequest, pod: _Given, container: str) -> web.StreamResponse: ...
 
@@ -44,9 +44,9 @@ class KubeletServer:
     """Serves the connections of a kubelet.
 
     access    answers the requests, for the pods that find_pod returns
-    find_pod  (namespace, name) → the pod; None if the kubelet does not run it. May raise RefusedError
+    find_pod  (namespace, name) → the pod; None if the kubelet does not run it. May raise RejectedError
     pages     functions that answer requests for further paths
-    check     raises RefusedError for requests that are not allowed; None: everybody who can connect may do everything
+    check     raises RejectedError for requests that are not allowed; None: everybody who can connect may do everything
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class KubeletServer:
             if self._check is not None:
                 await self._check(request)
             return await self._answer(request)
-        except RefusedError as error:
+        except RejectedError as error:
             if not error.status and request.transport is not None:
                 request.transport.abort()
             return web.Response(status=error.status or 503, text=error.text)
@@ -83,7 +83,7 @@ class KubeletServer:
     def _get_pod(self, namespace: str, name: str) -> Any:
         pod = self._find_pod(namespace, name)
         if pod is None:
-            raise RefusedError(404, f'pod "{name}" does not exist\n')
+            raise RejectedError(404, f'pod "{name}" does not exist\n')
         return pod
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:

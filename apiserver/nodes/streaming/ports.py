@@ -20,7 +20,7 @@ from aiohttp import web
 from apiserver.nodes.streaming.channels import ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, work_for
-from apiserver.protocols.upgrading import choose_protocol, join, refuse_protocol, upgrade_to_spdy
+from apiserver.protocols.upgrading import choose_protocol, join, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_socket
 
 TUNNEL = "SPDY/3.1+portforward.k8s.io"
@@ -38,7 +38,7 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
     match request.headers.get("Upgrade", "").lower():
         case "websocket":
             if (protocol := choose_protocol(request, SOCKET_PROTOCOLS)) is None:
-                return refuse_protocol(request, SOCKET_PROTOCOLS)
+                return reject_protocol(request, SOCKET_PROTOCOLS)
             try:
                 ports = [_read_port(text) for text in request.query.getall("port", [])]
             except ValueError as error:
@@ -55,7 +55,7 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
             return socket.response
         case "spdy/3.1":
             if (protocol := choose_protocol(request, SPDY_PROTOCOLS)) is None:
-                return refuse_protocol(request, SPDY_PROTOCOLS)
+                return reject_protocol(request, SPDY_PROTOCOLS)
             connection = await upgrade_to_spdy(request, protocol)
             await _serve_spdy(connection, connect)
             await connection.hang_up()

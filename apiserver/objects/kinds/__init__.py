@@ -1,6 +1,6 @@
 """The kinds that the API server serves, and the discovery and OpenAPI documents that describe them.
 
-Each folder is an API group, each module in it a kind; `builtin.py` lists them. `catalog` has all built-in kinds.
+Each directory is an API group, each module in it a kind; `builtin.py` lists them. `catalog` has all built-in kinds.
 
 Modules are loaded on first use.
 """

@@ -35,7 +35,7 @@ MODULES = {
     "scheduling": "priority_class",
     "storage": "csi_driver csi_node csi_storage_capacity storage_class volume_attachment volume_attributes_class",
 }
-"""{folder: its modules that declare a RESOURCE, or RESOURCES}"""
+"""{directory: its modules that declare a RESOURCE, or RESOURCES}"""
 
 
 def _resources(name: str) -> tuple[Resource, ...]:
@@ -45,9 +45,9 @@ def _resources(name: str) -> tuple[Resource, ...]:
 
 BUILTIN = tuple(
     resource
-    for folder, names in MODULES.items()
+    for directory, names in MODULES.items()
     for name in names.split()
-    for resource in _resources(f"{folder}.{name}".removeprefix("."))
+    for resource in _resources(f"{directory}.{name}".removeprefix("."))
 )
 
 catalog = Catalog(BUILTIN)

@@ -2,7 +2,7 @@
 
     obj, warnings = decode_body(PODS, body, field_validation="Warn")
 
-A body may leave out apiVersion and kind; values other than the resource's are refused. Unknown and duplicate fields are
+A body may leave out apiVersion and kind; values other than the resource's are rejected. Unknown and duplicate fields are
 dropped. The query parameter fieldValidation decides how they are reported: Ignore (not at all), Warn (in Warning headers; the
 default) or Strict (BadRequest). A value of a wrong type is always a BadRequest.
 """
@@ -161,7 +161,7 @@ def _decode(
 
 
 def _check_custom_type(obj: dict[str, Any], group: str, version: str, kind: str) -> None:
-    """Refuses another apiVersion or kind in the body of a custom resource. Kubernetes has special texts for them."""
+    """Rejects another apiVersion or kind in the body of a custom resource. Kubernetes has special texts for them."""
     expected = join_api_version(group, version)
     given_kind, given_version = obj.get("kind") or kind, obj.get("apiVersion") or expected
     if not isinstance(given_kind, str) or not isinstance(given_version, str):

@@ -264,7 +264,7 @@ def unchanged(new: Any, path: str, old: Any) -> list[Cause]:
 
 
 def never_change(*paths: str) -> Callable[[Object, Object], list[Cause]]:
-    """A validate_update hook that refuses changes of these fields."""
+    """A validate_update hook that rejects changes of these fields."""
 
     def validate(obj: Object, old: Object) -> list[Cause]:
         return [cause for path in paths for cause in unchanged(find_field(obj, path), path, find_field(old, path))]

@@ -203,7 +203,7 @@ def warn_of_finalizers(obj: Object, old: Object | None) -> list[str]:
 
 
 def validate_metadata_update(metadata: Object, old: Object) -> list[Cause]:
-    """Refuses changes that no update may make."""
+    """Rejects changes that no update may make."""
     causes = []
     for field in ("name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"):
         if metadata.get(field) != old.get(field):

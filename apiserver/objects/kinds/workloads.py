@@ -31,7 +31,7 @@ def template_labels(template: Object) -> Object:
 
 
 def labels_match(selector: LabelSelector, template: Object) -> list[Cause]:
-    """Refuses a template whose pods the selector does not match."""
+    """Rejects a template whose pods the selector does not match."""
     labels = template_labels(template)
     shown = dict(sorted(labels.items())) or None
     return [] if selector.matches(labels) else [invalid("spec.template.metadata.labels", shown, _NO_MATCH)]

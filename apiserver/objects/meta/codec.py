@@ -148,13 +148,13 @@ def not_a_patch(why: str) -> Exception:
     return bad_request(f"error decoding patch: {why.removeprefix(_PARSE_ERROR)}")
 
 
-def decode_patch(body: bytes, refuse: Callable[[str], Exception] = not_a_patch) -> Decoded:
-    """Parses a merge or strategic patch. Raises refuse(why), or RequestEntityTooLarge."""
+def decode_patch(body: bytes, reject: Callable[[str], Exception] = not_a_patch) -> Decoded:
+    """Parses a merge or strategic patch. Raises reject(why), or RequestEntityTooLarge."""
     _check_size(body, MAX_BODY_BYTES)
-    value = parse_json(body, lambda why: refuse(why.removeprefix(_PARSE_ERROR)))
+    value = parse_json(body, lambda why: reject(why.removeprefix(_PARSE_ERROR)))
     if not isinstance(value, dict):
         name = JSON_NAMES[type(value)]
-        raise refuse(f"json: cannot unmarshal {name} into Go value of type map[string]interface {{}}")
+        raise reject(f"json: cannot unmarshal {name} into Go value of type map[string]interface {{}}")
     return _with_duplicates(body, value)
 
 
@@ -167,7 +167,7 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
     _check_size(body, max_bytes)
     try:
         value, lines = read_yaml(body)
-        # Through JSON, which turns keys into text and aliases into copies, and refuses values that JSON does not have.
+        # Through JSON, which turns keys into text and aliases into copies, and rejects values that JSON does not have.
         value = orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS | orjson.OPT_SORT_KEYS))
     except (yaml.YAMLError, ValueError, orjson.JSONEncodeError) as error:
         raise bad_request(_unrecognized(kind, f"error converting YAML to JSON: {_first_line(error)}", body)) from None

@@ -83,7 +83,7 @@ class Shape:
                     self.labels[item] = known
             return known
         if not isinstance(item, dict):
-            return f"v:{orjson.dumps(item).decode()}"  # invalid; it is refused later
+            return f"v:{orjson.dumps(item).decode()}"  # invalid; it is rejected later
         keys = self.keys
         if len(keys) == 1:
             value = item.get(keys[0])

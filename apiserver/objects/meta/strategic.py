@@ -166,7 +166,7 @@ def _merge_objects(original: list[Any], patch: list[Any], field: Field, item: Ty
     if not all(isinstance(element, dict) for element in patch):
         if original:
             raise StatusError(500, "", f"list element types are not identical: {go_text([original, patch])}")
-        return patch  # the decoder refuses it
+        return patch  # the decoder rejects it
     kept, additions = list(original), []
     deleted: set[Any] = set()
     replaces = False

@@ -90,9 +90,9 @@ class _MismatchError(Exception):
                 type_ = item
         wanted = self.wanted or wanted
         place = f"struct field {owner}.{'.'.join(names)}" if names else "value"
-        return self._refusal(place, wanted)
+        return self._rejection(place, wanted)
 
-    def _refusal(self, place: str, wanted: str) -> str:
+    def _rejection(self, place: str, wanted: str) -> str:
         name = JSON_NAMES.get(type(self.value), "null")
         if name == "number" and wanted in ("int32", "int64"):
             name = f"number {self.value}"
@@ -102,7 +102,7 @@ class _MismatchError(Exception):
         """The message of Go's converter, which does not say where the value is."""
         kind, name = self.type.kind, _GO_KINDS.get(type(self.value), "invalid")
         if self.wanted:
-            return self._refusal("value", self.wanted)
+            return self._rejection("value", self.wanted)
         if kind is STRUCT:
             return f"cannot restore struct from: {name}"
         if kind is MAP:

@@ -10,7 +10,7 @@ HostPort = tuple[str, str, int]
 """(address, protocol, port)."""
 ANY_ADDRESS = "0.0.0.0"
 PORTS_TAKEN = ("NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports")
-"""Reason and message in the status of a pod that the kubelet refuses. Source: Kubernetes pkg/kubelet/lifecycle/predicate.go."""
+"""Reason and message in the status of a pod that the kubelet rejects. Source: Kubernetes pkg/kubelet/lifecycle/predicate.go."""
 
 
 def host_ports(spec: Object) -> tuple[HostPort, ...]:

@@ -3,7 +3,7 @@
     inventory.set_slice(slice)                    what exists: ResourceSlices, DeviceClasses, DeviceTaintRules (DeviceInventory)
     in_use.add(claim)                             what is taken: the devices of all claims with an allocation (DevicesInUse)
     needs = DeviceNeeds(claims, inventory)        once for each pod: the claims without an allocation, in the pod's order
-    found = allocate(needs, node, inventory, in_use)      for each node: a DeviceChoice, or a Refusal
+    found = allocate(needs, node, inventory, in_use)      for each node: a DeviceChoice, or a Rejection
     found.allocations(new_uid)                    for the chosen node: the `status.allocation` of each claim
     explain(needs, node, inventory, in_use)       for people: what each request finds on a node
 
@@ -16,5 +16,5 @@ from apiserver.scheduler.devices.explain import explain
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
 from apiserver.scheduler.devices.needs import AllocationError, DeviceNeeds, MissingClassError
-from apiserver.scheduler.devices.results import DeviceChoice, Refusal
+from apiserver.scheduler.devices.results import DeviceChoice, Rejection
 from apiserver.scheduler.devices.search import allocate

@@ -13,7 +13,7 @@ MAX_ALTERNATIVES = 8
 """The number of alternatives that a request can have (FirstAvailableDeviceRequestMaxSize)."""
 
 
-class Refusal(NamedTuple):
+class Rejection(NamedTuple):
     """reason: in the words of kube-scheduler's events, such as "cannot allocate all claims"."""
 
     reason: str

@@ -17,11 +17,11 @@ from apiserver.scheduler.devices.inventory import DeviceInventory
 from apiserver.scheduler.devices.needs import AllocationError, DeviceNeeds
 from apiserver.scheduler.devices.options import MAX_DEVICES, Option, Options
 from apiserver.scheduler.devices.pools import Node
-from apiserver.scheduler.devices.results import DeviceChoice, Refusal
+from apiserver.scheduler.devices.results import DeviceChoice, Rejection
 from apiserver.scheduler.devices.usage import Usage
 
-NO_DEVICES = Refusal("cannot allocate all claims")
-INVALID_POOLS = Refusal("invalid resource pools were encountered")
+NO_DEVICES = Rejection("cannot allocate all claims")
+INVALID_POOLS = Rejection("invalid resource pools were encountered")
 
 MAX_STEPS = 20_000
 """The number of devices that are tried on one node, some of them repeatedly. kube-scheduler stops after 10 seconds instead."""
@@ -97,7 +97,7 @@ class Search:
 
 def allocate(
     needs: DeviceNeeds, node: Node, inventory: DeviceInventory, in_use: DevicesInUse
-) -> DeviceChoice | Refusal:
+) -> DeviceChoice | Rejection:
     """Raises AllocationError if a claim, a class or a pool is wrong, so that other nodes need not be tried.
 
     The result depends on nothing but the arguments: on the node's name and labels, and on the pools that it reaches (see

@@ -58,7 +58,7 @@ class Usage:
             return NO_COUNTERS
         for number in request.constraints:
             if not self._accepts(number, device):
-                return self._refuse(request, device, number)
+                return self._reject(request, device, number)
         if not self._has_room(device, consumed, use.amounts.get(name)):
             return NO_CAPACITY
         pick = Pick(request, device, consumed if device.is_shared else {}, bool(device.consumes) and is_first)
@@ -105,7 +105,7 @@ class Usage:
             return value is not None
         return value not in values if constraint.is_distinct else value == values[0]
 
-    def _refuse(self, request: Request, device: Device, number: int) -> str:
+    def _reject(self, request: Request, device: Device, number: int) -> str:
         if request.number is None:
             raise AllocationError(
                 f"claim {self._needs.name_of(request)}, request {request.own_name}: cannot add device "

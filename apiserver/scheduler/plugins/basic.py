@@ -144,6 +144,6 @@ class DefaultBinder:
             return error("no API server to tell")
         try:
             await self._client.bind(pod.key.name, pod.key.namespace, node_name, uid=pod.key.uid)
-        except StatusError as refusal:
-            return error(refusal.message)
+        except StatusError as rejection:
+            return error(rejection.message)
         return SUCCESS

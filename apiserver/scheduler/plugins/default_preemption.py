@@ -18,8 +18,8 @@ from apiserver.client import InformerFactory
 from apiserver.objects.meta import label_selector_of
 from apiserver.scheduler.framework import Code, CycleState, Status, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_to_status import Candidate, Nomination, Rejections, fit_message
 from apiserver.scheduler.pod_info import PodInfo, PodKey
-from apiserver.scheduler.refusals import Candidate, Nomination, Refusals, fit_message
 
 MIN_CANDIDATES, MIN_CANDIDATES_PERCENT = 100, 10
 NO_VICTIMS = unschedulable("No preemption victims found for incoming pod")
@@ -60,9 +60,9 @@ def select_victims(
     trial = node.copy()
     for other in lower:
         trial.remove_pod(other.key)
-    refusal = check(trial) if lower else NO_VICTIMS
-    if refusal is not None:
-        return refusal
+    rejection = check(trial) if lower else NO_VICTIMS
+    if rejection is not None:
+        return rejection
     protected = _protected(lower, budgets)
     victims = []
     for other in protected + [each for each in lower if each not in protected]:
@@ -111,37 +111,37 @@ class DefaultPreemption:
     def use(self, informers: InformerFactory) -> None:
         self._budgets = informers.informer("policy/v1/poddisruptionbudgets").store.objects
 
-    def post_filter(self, state: CycleState, pod: PodInfo, refusals: Refusals) -> Nomination:
+    def post_filter(self, state: CycleState, pod: PodInfo, rejections: Rejections) -> Nomination:
         if pod.spec.get("preemptionPolicy") == "Never":
             return Nomination(reason="preemption: not eligible due to preemptionPolicy=Never.")
-        nominated = refusals.nodes.get(refusals.nominated)
-        if nominated is not None and refusals[nominated.name].code is not Code.UNRESOLVABLE:
+        nominated = rejections.nodes.get(rejections.nominated)
+        if nominated is not None and rejections[nominated.name].code is not Code.UNRESOLVABLE:
             lower = [other for other in nominated.pods.values() if other.priority < pod.priority]
             if any(other.is_terminating for other in lower):
                 text = "preemption: not eligible due to a terminating pod on the nominated node."
                 return Nomination(nominated.name, reason=text)
-        helpless = sum(count for status, count in refusals.counts.items() if status.code is Code.UNRESOLVABLE)
+        helpless = sum(count for status, count in rejections.counts.items() if status.code is Code.UNRESOLVABLE)
         counts = Counter({NOT_HELPFUL: helpless})
-        if refusals.lowest_priority < pod.priority:
-            candidates = self._candidates(pod, refusals, counts)
+        if rejections.lowest_priority < pod.priority:
+            candidates = self._candidates(pod, rejections, counts)
             if candidates:
                 return nominate_best(candidates)
         else:
-            counts[NO_VICTIMS] = len(refusals) - helpless
-        return Nomination(reason=f"preemption: {fit_message(len(refusals), counts)}")
+            counts[NO_VICTIMS] = len(rejections) - helpless
+        return Nomination(reason=f"preemption: {fit_message(len(rejections), counts)}")
 
-    def _candidates(self, pod: PodInfo, refusals: Refusals, counts: Counter[Status]) -> list[Candidate]:
+    def _candidates(self, pod: PodInfo, rejections: Rejections, counts: Counter[Status]) -> list[Candidate]:
         """Finds candidates on a tenth of the nodes, at least on a hundred, as in kube-scheduler. Adds other nodes to `counts`."""
         budgets = list(self._budgets())
         versions = [budget["metadata"].get("resourceVersion") for budget in budgets]
-        preemptors = (refusals.alike, pod.priority, *versions)
-        if refusals.alike is None or preemptors != self._class:
+        preemptors = (rejections.alike, pod.priority, *versions)
+        if rejections.alike is None or preemptors != self._class:
             self._class, self._known = preemptors, {}
-        enough = max(MIN_CANDIDATES, len(refusals) * MIN_CANDIDATES_PERCENT // 100)
+        enough = max(MIN_CANDIDATES, len(rejections) * MIN_CANDIDATES_PERCENT // 100)
         candidates: list[Candidate] = []
-        for name, node in refusals.nodes.items():
-            if refusals[name].code is not Code.UNRESOLVABLE:
-                found = self._select(pod, node, refusals, budgets)
+        for name, node in rejections.nodes.items():
+            if rejections[name].code is not Code.UNRESOLVABLE:
+                found = self._select(pod, node, rejections, budgets)
                 if isinstance(found, Status):
                     counts[found] += 1
                 else:
@@ -151,13 +151,13 @@ class DefaultPreemption:
         return candidates
 
     def _select(
-        self, pod: PodInfo, node: NodeInfo, refusals: Refusals, budgets: list[dict[str, Any]]
+        self, pod: PodInfo, node: NodeInfo, rejections: Rejections, budgets: list[dict[str, Any]]
     ) -> Candidate | Status:
         """The victims on the node. The result for the last equal pod is used again if the node has not changed."""
-        expected = [key for key in refusals.expected.get(node.name, ()) if key != pod.key]
+        expected = [key for key in rejections.expected.get(node.name, ()) if key != pod.key]
         known = self._known.get(node.name)
         if known is not None and known[0] is node and known[1] == expected:
             return known[2]
-        found = select_victims(pod, node, refusals.check, budgets)
+        found = select_victims(pod, node, rejections.check, budgets)
         self._known[node.name] = node, expected, found
         return found

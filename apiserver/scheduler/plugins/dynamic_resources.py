@@ -28,12 +28,12 @@ from apiserver.objects.placement import is_made_for, is_reserved_for, pod_claims
 from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, binding_problem
 from apiserver.scheduler.device_claims import CLAIMS, CLASSES, RULES, SLICES, DeviceClaims, allocation_of
 from apiserver.scheduler.device_search import DeviceSearch
-from apiserver.scheduler.devices import AllocationError, MissingClassError, Refusal
+from apiserver.scheduler.devices import AllocationError, MissingClassError, Rejection
 from apiserver.scheduler.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_to_status import Nomination, Rejections
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.refusals import Nomination, Refusals
 from apiserver.scheduler.reports import scheduler_recorder
 from kvcluster.process.tasks import end_tasks
 
@@ -205,7 +205,7 @@ class DynamicResources:
             found = search.look(node)
         except AllocationError as problem:
             return error(str(problem))
-        if isinstance(found, Refusal):
+        if isinstance(found, Rejection):
             return unresolvable(found.reason)
         if not all(self._is_available(claim, node) for claim in search.claims):
             return NOT_AVAILABLE
@@ -224,10 +224,10 @@ class DynamicResources:
     def normalize_scores(self, state: CycleState, pod: PodInfo, scores: dict[Any, int]) -> None:
         normalize_to_max(scores)
 
-    def post_filter(self, state: CycleState, pod: PodInfo, refusals: Refusals) -> Nomination:
+    def post_filter(self, state: CycleState, pod: PodInfo, rejections: Rejections) -> Nomination:
         if (
             self.name not in state
-        ):  # another plugin has refused the pod in `pre_filter`; kube-scheduler adds this text then
+        ):  # another plugin has rejected the pod in `pre_filter`; kube-scheduler adds this text then
             return Nomination(reason="not found", is_last=True)
         search: DeviceSearch | None = state[self.name]
         if search is None:
@@ -236,10 +236,10 @@ class DynamicResources:
         if left_over is not None:
             self._start(ClaimWriter.delete, left_over)
             return Nomination(reason="deletion of ResourceClaim completed")
-        refused = [node for node in refusals.nodes.values() if refusals[node.name].reason == NOT_AVAILABLE.reason]
-        for claim in search.claims if refused else ():
+        rejected = [node for node in rejections.nodes.values() if rejections[node.name].reason == NOT_AVAILABLE.reason]
+        for claim in search.claims if rejected else ():
             users = [user["uid"] for user in (claim.get("status") or {}).get("reservedFor") or ()]
-            if users in ([], [pod.key.uid]) and not all(self._is_available(claim, node) for node in refused):
+            if users in ([], [pod.key.uid]) and not all(self._is_available(claim, node) for node in rejected):
                 self._start(ClaimWriter.deallocate, claim)
                 return Nomination(reason="deallocation of ResourceClaim completed")
         return Nomination(reason="still not schedulable")
@@ -254,7 +254,7 @@ class DynamicResources:
         if node is None:
             return SUCCESS
         found = search.look(node)
-        if isinstance(found, Refusal):
+        if isinstance(found, Rejection):
             return unresolvable(found.reason)
         if found is not None:
             search.decide(node, found, lambda: str(uuid4()))
@@ -281,8 +281,8 @@ class DynamicResources:
         try:
             await self._bind_claims(self._writer, search, pod)
             return await self._wait_for_drivers(search, pod, node_name)
-        except StatusError as refusal:
-            return error(refusal.message)
+        except StatusError as rejection:
+            return error(rejection.message)
         except BindingError as problem:
             return error(str(problem))
 

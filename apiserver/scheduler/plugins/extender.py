@@ -25,8 +25,8 @@ from apiserver.errors import ServerUnreachableError
 from apiserver.scheduler.extender_config import ExtenderConfig
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_to_status import Candidate
 from apiserver.scheduler.pod_info import PodInfo, PodKey
-from apiserver.scheduler.refusals import Candidate
 from kvcluster.process.user_files import read_file
 from kvcluster.security.trust import build_client_context
 
@@ -38,11 +38,11 @@ POINTS_PER_SCORE = 10
 
 
 class Verdict(NamedTuple):
-    """The extender's results for a pod. asked: the nodes in the request. refusals, scores: by node."""
+    """The extender's results for a pod. asked: the nodes in the request. rejections, scores: by node."""
 
     pod: PodKey
     asked: frozenset[str]
-    refusals: dict[str, Status]
+    rejections: dict[str, Status]
     scores: dict[str, int]
 
 
@@ -93,15 +93,15 @@ class Extender:
         if not self._is_interested(pod):
             return SUCCESS
         try:
-            refusals = await self._filter(pod, nodes) if self._config.filter_verb else {}
+            rejections = await self._filter(pod, nodes) if self._config.filter_verb else {}
         except ServerUnreachableError as failure:
             if self._config.is_ignorable:
                 log.warning("pod %s: %s is ignored: %s", pod.name, self.name, failure)
                 return SUCCESS
             return error(str(failure))
-        left = [node for node in nodes if node.name not in refusals]
+        left = [node for node in nodes if node.name not in rejections]
         scores = await self._prioritize(pod, left) if self._config.prioritize_verb and left else {}
-        self._verdict = Verdict(pod.key, frozenset(node.name for node in nodes), refusals, scores)
+        self._verdict = Verdict(pod.key, frozenset(node.name for node in nodes), rejections, scores)
         return SUCCESS
 
     def _arguments(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> Object:
@@ -118,10 +118,10 @@ class Extender:
             allowed = answer.get("nodenames") or []
         else:
             allowed = [node["metadata"]["name"] for node in (answer.get("nodes") or {}).get("items") or ()]
-        refusals = {node.name: unschedulable("") for node in nodes if node.name not in allowed}
-        refusals |= {name: unschedulable(why) for name, why in (answer.get("failednodes") or {}).items()}
+        rejections = {node.name: unschedulable("") for node in nodes if node.name not in allowed}
+        rejections |= {name: unschedulable(why) for name, why in (answer.get("failednodes") or {}).items()}
         hopeless = answer.get("failedandunresolvablenodes") or {}
-        return refusals | {name: unresolvable(why) for name, why in hopeless.items()}
+        return rejections | {name: unresolvable(why) for name, why in hopeless.items()}
 
     async def _prioritize(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> dict[str, int]:
         """The scores by node; {} if the extender does not respond."""
@@ -136,11 +136,11 @@ class Extender:
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
         verdict = self._verdict
-        return SUCCESS if verdict is not None and verdict.pod == pod.key and verdict.refusals else SKIP
+        return SUCCESS if verdict is not None and verdict.pod == pod.key and verdict.rejections else SKIP
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         assert self._verdict is not None
-        return self._verdict.refusals.get(node.name, SUCCESS)
+        return self._verdict.rejections.get(node.name, SUCCESS)
 
     def pre_score(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
         verdict = self._verdict
@@ -151,7 +151,7 @@ class Extender:
         return self._verdict.scores.get(node.name, 0) * POINTS_PER_SCORE
 
     def reserve(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
-        """Refuses a node that was not in the request to the extender, because it did not fit then."""
+        """Rejects a node that was not in the request to the extender, because it did not fit then."""
         verdict = self._verdict
         is_known = verdict is None or verdict.pod != pod.key or node_name in verdict.asked
         return SUCCESS if is_known else unschedulable("the nodes have changed meanwhile")

@@ -136,9 +136,9 @@ class AffinityTracker:
             is_near = all(self._sum(AFFINITY, term.topology_key, parts[term.topology_key]) for term in self._required)
             if not is_near and (self._sums[AFFINITY] or not self._matches_itself):
                 return AFFINITY_UNMET
-        for kind, refusal in ((ANTI_AFFINITY, ANTI_AFFINITY_UNMET), (EXCLUDED, EXCLUDED_BY_PODS)):
+        for kind, rejection in ((ANTI_AFFINITY, ANTI_AFFINITY_UNMET), (EXCLUDED, EXCLUDED_BY_PODS)):
             if self._sums[kind] and any(self._sum(kind, key, part) for key, part in group):
-                return refusal
+                return rejection
         return SUCCESS
 
     def score(self, groups: Mapping[tuple[Any, ...], int]) -> dict[Any, int]:

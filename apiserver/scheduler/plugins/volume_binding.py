@@ -134,9 +134,9 @@ class VolumeBinding:
         bound, waiting = [], []
         for name in pod.claims:
             claim = self._storage.find_claim(pod, name)
-            refusal = _refusal(pod, name, claim)
-            if refusal:
-                return unresolvable(refusal)
+            rejection = _rejection(pod, name, claim)
+            if rejection:
+                return unresolvable(rejection)
             assert claim is not None
             if is_bound_claim(claim):
                 bound.append(self._storage.volume_of(claim))
@@ -205,8 +205,8 @@ class VolumeBinding:
             for claim, volume in chosen:
                 if self._is_reserved_by(pod, claim):
                     await self._write(claim, volume, node_name)
-        except StatusError as refusal:
-            return error(f"binding volumes: {refusal.message}")
+        except StatusError as rejection:
+            return error(f"binding volumes: {rejection.message}")
         for claim, volume in chosen:
             status = await self._wait(claim, is_provisioned=volume is None)
             if not status.ok:
@@ -255,7 +255,7 @@ def _chosen(state: CycleState, node_name: str) -> list[tuple[Object, Object | No
     return needs.chosen.get(node_name, []) if needs is not None else []
 
 
-def _refusal(pod: PodInfo, name: str, claim: Object | None) -> str:
+def _rejection(pod: PodInfo, name: str, claim: Object | None) -> str:
     """Why the pod fits on no node because of this claim; "" if the claim is valid."""
     is_ephemeral = any(
         "ephemeral" in volume and claim_of(volume, pod.key.name) == name for volume in pod.spec["volumes"]

@@ -1,4 +1,4 @@
-"""Admission plugins, which change or refuse objects before they are stored.
+"""Admission plugins, which change or reject objects before they are stored.
 
 `PLUGINS` are in kube-apiserver's order. The server adds those that need more than the object: webhooks, policies, and the plugins
 of `certificates`, `devices`, `node_credentials` and `roles`, which need its authorizer; and IGNORED_OBJECTS, if nodes of this

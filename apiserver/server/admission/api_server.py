@@ -6,7 +6,7 @@ namespace could reach every program of that machine through the service, such as
 
 from __future__ import annotations
 
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import is_superuser
 
 _ADDRESSES = ("endpoints", "ports", "subsets")
@@ -17,7 +17,7 @@ async def _check(attributes: Attributes) -> None:
         return
     old = attributes.old or {}
     if any(attributes.obj.get(field) != old.get(field) for field in _ADDRESSES):
-        raise refuse(attributes, "only administrators may change the addresses of the API server")
+        raise reject(attributes, "only administrators may change the addresses of the API server")
 
 
 API_SERVER_ADDRESSES = Plugin(

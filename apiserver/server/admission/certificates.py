@@ -19,7 +19,7 @@ from typing import Any
 
 from apiserver.errors import invalid
 from apiserver.objects.meta import Object, forbidden, format_time
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import MASTERS, AuthorizationRequest, User
 
 GROUP = "certificates.k8s.io"
@@ -50,12 +50,12 @@ def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
     async def check_bundle(attributes: Attributes) -> None:
         signer = signer_of(attributes.obj)
         if signer and not _changes_only_owners(attributes) and not may(attributes.options.user, "attest", signer):
-            raise refuse(attributes, f'user not permitted to attest for signerName "{signer}"')
+            raise reject(attributes, f'user not permitted to attest for signerName "{signer}"')
 
     def check(attributes: Attributes, verb: str) -> None:
         signer = signer_of(attributes.old)
         if not may(attributes.options.user, verb, signer):
-            raise refuse(attributes, f'user not permitted to {verb} requests with signerName "{signer}"')
+            raise reject(attributes, f'user not permitted to {verb} requests with signerName "{signer}"')
 
     def may(user: User, verb: str, signer: str) -> bool:
         domain = signer.partition("/")[0] + "/*"
@@ -106,7 +106,7 @@ async def _check_subject(attributes: Attributes) -> None:
     if spec.get("signerName") != API_SERVER_CLIENT:
         return
     if MASTERS in parse_signing_request(attributes).organizations:
-        raise refuse(attributes, f"use of {API_SERVER_CLIENT} signer with {MASTERS} group is not allowed")
+        raise reject(attributes, f"use of {API_SERVER_CLIENT} signer with {MASTERS} group is not allowed")
 
 
 def parse_signing_request(attributes: Attributes) -> Any:
@@ -116,7 +116,7 @@ def parse_signing_request(attributes: Attributes) -> Any:
     try:
         return parse_request(b64decode(attributes.obj["spec"].get("request") or ""))
     except (PkiError, Base64Error) as error:
-        raise refuse(attributes, f"unable to parse csr: {error}") from None
+        raise reject(attributes, f"unable to parse csr: {error}") from None
 
 
 def _conditions(request: Object) -> list[Object]:

@@ -1,10 +1,10 @@
-"""Runs admission plugins, which change or refuse objects before they are stored.
+"""Runs admission plugins, which change or reject objects before they are stored.
 
     mutate      change the object, in the order of the plugins; once more if a webhook or policy has changed it
     validate    check the object after it was validated
     account     return other objects that change with this one, such as quotas; all are stored in one transaction
 
-Each step may refuse the request by raising StatusError. A deletion can only be refused.
+Each step may reject the request by raising StatusError. A deletion can only be rejected.
 """
 
 from __future__ import annotations
@@ -172,7 +172,7 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
         return steps
 
 
-def refuse(attributes: Attributes, why: str, causes: list[Cause] | None = None) -> StatusError:
-    """403: `pods "x" is forbidden: why`. A name that may still change is not shown, so that repeated refusals are equal."""
+def reject(attributes: Attributes, why: str, causes: list[Cause] | None = None) -> StatusError:
+    """403: `pods "x" is forbidden: why`. A name that may still change is not shown, so that repeated rejections are equal."""
     name = attributes.obj["metadata"]["generateName"] if attributes.is_unnamed else attributes.name
     return forbidden(attributes.resource.group, attributes.resource.plural, name, why, causes)

@@ -18,7 +18,7 @@ from apiserver.errors import Cause, StatusError, invalid
 from apiserver.objects.meta import Object, forbidden
 from apiserver.objects.placement import claim_devices
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
-from apiserver.server.auth import AuthorizationRequest, Decision, find_service_account, is_superuser, refusal
+from apiserver.server.auth import AuthorizationRequest, Decision, find_service_account, is_superuser, rejection
 
 GROUP = "resource.k8s.io"
 CLAIMS, TEMPLATES = f"resourceclaims.{GROUP}", f"resourceclaimtemplates.{GROUP}"
@@ -38,7 +38,7 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
             return
         causes = check_binding(attributes, status, old) + check_drivers(attributes, status, old)
         if causes:
-            raise _refuse(attributes, causes)
+            raise _reject(attributes, causes)
 
     def check_binding(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
         if all(status.get(field) == old.get(field) for field in ("allocation", "reservedFor")):
@@ -49,7 +49,7 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
         if decision.allowed:
             return []
         needed = f'changing status.allocation or status.reservedFor requires resource="resourceclaims/binding", verb="{verb}"'
-        return [forbidden("status.allocation", f"{needed} permission: {refusal(asked, decision.reason).message}")]
+        return [forbidden("status.allocation", f"{needed} permission: {rejection(asked, decision.reason).message}")]
 
     def check_drivers(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
         allocation = status.get("allocation")
@@ -71,7 +71,7 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
                 needed = (
                     f'changing status.devices requires resource="resourceclaims/driver", verb="[{" ".join(verbs)}]"'
                 )
-                why = refusal(asked[0], decisions[0].reason).message
+                why = rejection(asked[0], decisions[0].reason).message
                 causes.append(forbidden("status.devices", f"{needed} permission: {why}"))
         return causes
 
@@ -85,7 +85,7 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
     )
 
 
-def _refuse(attributes: Attributes, causes: list[Cause]) -> StatusError:
+def _reject(attributes: Attributes, causes: list[Cause]) -> StatusError:
     return invalid(GROUP, attributes.resource.kind, attributes.name, causes)
 
 
@@ -132,4 +132,4 @@ async def _check_admin_access(attributes: Attributes, items: list[Object], path:
     namespace = await attributes.find_namespace() or {"metadata": {}}
     if (namespace["metadata"].get("labels") or {}).get(ADMIN_ACCESS) != "true":
         why = f"admin access to devices requires the `{ADMIN_ACCESS}: true` label on the containing namespace"
-        raise _refuse(attributes, [forbidden(f"{path}[{index}].adminAccess", why)])
+        raise _reject(attributes, [forbidden(f"{path}[{index}].adminAccess", why)])

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from apiserver.objects.meta import Object, canonical_quantity, parse_quantity
 from apiserver.objects.placement import pod_amounts
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
 RANGES = "limitranges"
 ANNOTATION = "kubernetes.io/limit-ranger"
@@ -68,7 +68,7 @@ async def _check_pod(attributes: Attributes) -> None:
         if any(limit.get("type") == "Pod" for limit in limits):
             users["Pod"] = [{field: pod_amounts(pod["spec"], field) for field in ("requests", "limits")}]
         pairs = [(limit, user) for limit in limits for user in users.get(limit["type"], ())]
-        _refuse_any(attributes, [why for limit, user in pairs for why in _broken(limit, user)])
+        _reject_any(attributes, [why for limit, user in pairs for why in _broken(limit, user)])
 
 
 async def _check_claim(attributes: Attributes) -> None:
@@ -77,13 +77,13 @@ async def _check_claim(attributes: Attributes) -> None:
         return
     for limits in await _limits(attributes):
         mine = [limit for limit in limits if limit.get("type") == "PersistentVolumeClaim"]
-        _refuse_any(attributes, [why for limit in mine for why in _broken_by_claim(limit, requests)])
+        _reject_any(attributes, [why for limit in mine for why in _broken_by_claim(limit, requests)])
 
 
-def _refuse_any(attributes: Attributes, causes: list[str]) -> None:
+def _reject_any(attributes: Attributes, causes: list[str]) -> None:
     different = list(dict.fromkeys(causes))
     if different:
-        raise refuse(attributes, different[0] if len(different) == 1 else f"[{', '.join(different)}]")
+        raise reject(attributes, different[0] if len(different) == 1 else f"[{', '.join(different)}]")
 
 
 def _broken(limit: Object, resources: Object) -> Iterator[str]:

@@ -22,7 +22,7 @@ from apiserver.objects.meta import LARGE_BYTES, Object, label_selector_of, offlo
 from apiserver.server.admission.chain import UPDATE, Attributes
 
 EXEMPT_GROUP = "admissionregistration.k8s.io"
-"""Webhooks and policies do not apply to this group: otherwise nobody could delete one that refuses everything."""
+"""Webhooks and policies do not apply to this group: otherwise nobody could delete one that rejects everything."""
 
 
 class MatchRule(NamedTuple):

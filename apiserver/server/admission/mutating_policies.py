@@ -15,7 +15,7 @@ from typing import Any
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, PatchError, deep_copy, json_patch, overlay
-from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Again, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Again, Attributes, Plugin, PluginStep, reject
 from apiserver.server.admission.matching import ConditionError, objects_in, within_limits
 from apiserver.server.admission.mutating import Reinvocation, replace, run_reinvocable
 from apiserver.server.admission.policies import Case, Policies, Policy, see, with_variables
@@ -82,7 +82,7 @@ class MutatingPolicies(Policies):
 
 
 def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
-    error = refuse(attributes, errors[0])
+    error = reject(attributes, errors[0])
     details = {**(error.details or {}), "causes": [{"message": text} for text in errors]}
     return StatusError(error.code, "Invalid", errors[0], details)
 

@@ -1,9 +1,9 @@
-"""NamespaceLifecycle: refuses new objects in missing or terminating namespaces, and the deletion of system namespaces."""
+"""NamespaceLifecycle: rejects new objects in missing or terminating namespaces, and the deletion of system namespaces."""
 
 from __future__ import annotations
 
 from apiserver.errors import Cause, not_found
-from apiserver.server.admission.chain import CREATE, DELETE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, DELETE, Attributes, Plugin, PluginStep, reject
 
 IMMORTAL = ("default", "kube-system", "kube-public")
 
@@ -18,12 +18,12 @@ async def _check_namespace(attributes: Attributes) -> None:
     if (namespace.get("status") or {}).get("phase") == "Terminating" or namespace["metadata"].get("deletionTimestamp"):
         why = f"unable to create new content in namespace {attributes.namespace} because it is being terminated"
         text = f"namespace {attributes.namespace} is being terminated"
-        raise refuse(attributes, why, [Cause("NamespaceTerminating", text, "metadata.namespace")])
+        raise reject(attributes, why, [Cause("NamespaceTerminating", text, "metadata.namespace")])
 
 
 async def _check_deletion(attributes: Attributes) -> None:
     if attributes.name in IMMORTAL:
-        raise refuse(attributes, "this namespace may not be deleted")
+        raise reject(attributes, "this namespace may not be deleted")
 
 
 NAMESPACE_LIFECYCLE = Plugin(

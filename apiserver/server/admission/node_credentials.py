@@ -16,7 +16,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import MIRROR, claim_of
 from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
-from apiserver.server.admission.chain import CREATE, Attributes, Plugin, refuse
+from apiserver.server.admission.chain import CREATE, Attributes, Plugin, reject
 from apiserver.server.admission.node_restriction import get_known, restrict_nodes
 from apiserver.server.auth import AuthorizationRequest
 
@@ -72,27 +72,27 @@ async def _check_token(allows: Allows, attributes: Attributes, node: str) -> Non
     pod = await _get_bound_pod(attributes, node)
     audience, *others = attributes.obj["spec"].get("audiences") or [""]
     if others:
-        raise refuse(attributes, "node may only request 0 or 1 audiences")
+        raise reject(attributes, "node may only request 0 or 1 audiences")
     if await _needs_audience(attributes, pod, audience):
         return
     if not _is_granted(allows, attributes, AUDIENCE_VERB, audience, attributes.name):
         user = attributes.options.user.name
         why = f'audience "{audience}" not found in pod spec volume'
-        raise refuse(attributes, f"{why}, {user} is not authorized to request tokens for this audience")
+        raise reject(attributes, f"{why}, {user} is not authorized to request tokens for this audience")
 
 
 async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
     bound = attributes.obj["spec"].get("boundObjectRef") or {}
     if (bound.get("apiVersion"), bound.get("kind")) != ("v1", "Pod") or not bound.get("name"):
-        raise refuse(attributes, "node requested token not bound to a pod")
+        raise reject(attributes, "node requested token not bound to a pod")
     if not bound.get("uid"):
-        raise refuse(attributes, "node requested token with a pod binding without a uid")
+        raise reject(attributes, "node requested token with a pod binding without a uid")
     pod = await get_known(attributes, "pods", attributes.namespace, bound["name"])
     if bound["uid"] != pod["metadata"]["uid"]:
         why = f"the UID in the bound object reference ({bound['uid']}) does not match the UID in record"
-        raise refuse(attributes, f"{why}. The object might have been deleted and then recreated")
+        raise reject(attributes, f"{why}. The object might have been deleted and then recreated")
     if pod["spec"].get("nodeName") != node:
-        raise refuse(attributes, "node requested token bound to a pod scheduled on a different node")
+        raise reject(attributes, "node requested token bound to a pod scheduled on a different node")
     return pod
 
 
@@ -112,7 +112,7 @@ async def _needs_audience(attributes: Attributes, pod: Object, audience: str) ->
             errors.append(error.message)
     if errors:
         why = errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]"
-        raise refuse(attributes, f'error validating audience "{audience}": {why}')
+        raise reject(attributes, f'error validating audience "{audience}": {why}')
     return False
 
 
@@ -138,32 +138,32 @@ async def _check_signing_request(attributes: Attributes, node: str) -> None:
         return
     user = attributes.options.user.name
     if parse_signing_request(attributes).common_name != user:
-        raise refuse(attributes, f"can only create a node CSR with CN={user}")
+        raise reject(attributes, f"can only create a node CSR with CN={user}")
 
 
 async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: str) -> None:
     if attributes.operation != CREATE:
-        raise refuse(attributes, f"unexpected operation {attributes.operation}")
+        raise reject(attributes, f"unexpected operation {attributes.operation}")
     spec = attributes.obj["spec"]
     node_name, account, signer = (spec.get(field, "") for field in ("nodeName", "serviceAccountName", "signerName"))
     if node_name != node:
         why = f'PodCertificateRequest.Spec.NodeName="{node_name}", which is not the requesting node "{node}"'
-        raise refuse(attributes, why)
+        raise reject(attributes, why)
     await _get_named(attributes, "node", "nodes", "")
     pod = await _get_named(attributes, "pod", "pods", attributes.namespace)
     subject = f'pod "{attributes.namespace}/{spec["podName"]}"'
     if pod["spec"].get("nodeName") != node:
-        raise refuse(attributes, f'{subject} is not running on node "{node}" named in the PodCertificateRequest')
+        raise reject(attributes, f'{subject} is not running on node "{node}" named in the PodCertificateRequest')
     if MIRROR in (pod["metadata"].get("annotations") or {}):
-        raise refuse(attributes, f"{subject} is a mirror pod")
+        raise reject(attributes, f"{subject} is a mirror pod")
     if account != (running := pod["spec"].get("serviceAccountName", "")):
         why = f'contains serviceAccountName ("{account}") that differs from running pod ("{running}")'
-        raise refuse(attributes, f"PodCertificateRequest for {subject} {why}")
+        raise reject(attributes, f"PodCertificateRequest for {subject} {why}")
     await _get_named(attributes, "serviceAccount", "serviceaccounts", attributes.namespace)
     if any(source.get("signerName") == signer for source in _projections(pod, "podCertificate")):
         return
     if not _is_granted(allows, attributes, SIGNER_VERB, signer.replace("/", ":"), account):
-        raise refuse(attributes, f'{subject} does not mount a podCertificate projected volume for signer "{signer}"')
+        raise reject(attributes, f'{subject} does not mount a podCertificate projected volume for signer "{signer}"')
 
 
 async def _get_named(attributes: Attributes, field: str, plural: str, namespace: str) -> Object:

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from apiserver.errors import not_found
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import MIRROR, objects_of_pod
-from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import LEASES_NAMESPACE, node_of
 
 Check = Callable[[Attributes, str], Awaitable[None]]
@@ -50,7 +50,7 @@ def _changed_reserved_labels(new: Object, old: Object) -> str:
 async def _check_node(attributes: Attributes, node: str) -> None:
     name = _requested_name(attributes)
     if name != node:
-        raise refuse(attributes, f'node "{node}" is not allowed to modify node "{name}"')
+        raise reject(attributes, f'node "{node}" is not allowed to modify node "{name}"')
     if attributes.operation == CREATE:
         _check_new_node(attributes, node)
     elif attributes.operation == UPDATE:
@@ -59,20 +59,20 @@ async def _check_node(attributes: Attributes, node: str) -> None:
 
 def _check_new_node(attributes: Attributes, node: str) -> None:
     if attributes.obj["spec"].get("configSource") is not None:
-        raise refuse(attributes, f'node "{node}" is not allowed to create pods with a non-nil configSource')
+        raise reject(attributes, f'node "{node}" is not allowed to create pods with a non-nil configSource')
     if labels := _changed_reserved_labels(attributes.obj, {"metadata": {}}):
-        raise refuse(attributes, f'node "{node}" is not allowed to set the following labels: {labels}')
+        raise reject(attributes, f'node "{node}" is not allowed to set the following labels: {labels}')
 
 
 def _check_node_update(attributes: Attributes, node: str) -> None:
     assert attributes.old is not None
     if attributes.obj["spec"].get("configSource") not in (None, attributes.old["spec"].get("configSource")):
-        raise refuse(attributes, f'node "{node}" is not allowed to update configSource to a new non-nil configSource')
+        raise reject(attributes, f'node "{node}" is not allowed to update configSource to a new non-nil configSource')
     for part, field in ("spec", "taints"), ("metadata", "ownerReferences"):
         if _changes(attributes, part, field):
-            raise refuse(attributes, f'node "{node}" is not allowed to modify {field}')
+            raise reject(attributes, f'node "{node}" is not allowed to modify {field}')
     if labels := _changed_reserved_labels(attributes.obj, attributes.old):
-        raise refuse(attributes, f"is not allowed to modify labels: {labels}")
+        raise reject(attributes, f"is not allowed to modify labels: {labels}")
 
 
 # Pods -----------------------------------------------------------------------------------------------------------------
@@ -107,27 +107,27 @@ async def _check_pod(attributes: Attributes, node: str) -> None:
         await _check_eviction(attributes, node)
     elif subresource:
         why = f"unexpected pod subresource \"{subresource}\", only 'status' and 'eviction' are allowed"
-        raise refuse(attributes, why)
+        raise reject(attributes, why)
     elif attributes.operation == CREATE:
         await _check_mirror_pod(attributes, node)
     elif attributes.operation == UPDATE:
-        raise refuse(attributes, f'unexpected operation "UPDATE", node "{node}" can only create and delete mirror pods')
+        raise reject(attributes, f'unexpected operation "UPDATE", node "{node}" can only create and delete mirror pods')
     elif _node_name(attributes.old) != node:
-        raise refuse(attributes, f'node "{node}" can only delete pods with spec.nodeName set to itself')
+        raise reject(attributes, f'node "{node}" can only delete pods with spec.nodeName set to itself')
 
 
 def _check_pod_status(attributes: Attributes, node: str) -> None:
     if _node_name(attributes.old) != node:
-        raise refuse(attributes, f'node "{node}" can only update pod status for pods with spec.nodeName set to itself')
+        raise reject(attributes, f'node "{node}" can only update pod status for pods with spec.nodeName set to itself')
     for (part, field), what in _FIXED_POD_FIELDS.items():
         if _changes(attributes, part, field):
-            raise refuse(attributes, f'node "{node}" cannot update {what}')
+            raise reject(attributes, f'node "{node}" cannot update {what}')
 
 
 async def _check_eviction(attributes: Attributes, node: str) -> None:
     pod = await get_known(attributes, "pods", attributes.namespace, attributes.name)
     if _node_name(pod) != node:
-        raise refuse(attributes, f"node {node} can only evict pods with spec.nodeName set to itself")
+        raise reject(attributes, f"node {node} can only evict pods with spec.nodeName set to itself")
 
 
 async def _check_mirror_pod(attributes: Attributes, node: str) -> None:
@@ -135,27 +135,27 @@ async def _check_mirror_pod(attributes: Attributes, node: str) -> None:
     pod = attributes.obj
     if MIRROR not in (pod["metadata"].get("annotations") or {}):
         why = f'pod does not have "{MIRROR}" annotation, node "{node}" can only create mirror pods'
-        raise refuse(attributes, why)
+        raise reject(attributes, why)
     if _node_name(pod) != node:
-        raise refuse(attributes, f'node "{node}" can only create pods with spec.nodeName set to itself')
+        raise reject(attributes, f'node "{node}" can only create pods with spec.nodeName set to itself')
     await _check_owner(attributes, node)
     if reference := next(_api_references(pod), ""):
-        raise refuse(attributes, f'node "{node}" can not create pods that reference {reference}')
+        raise reject(attributes, f'node "{node}" can not create pods that reference {reference}')
 
 
 async def _check_owner(attributes: Attributes, node: str) -> None:
     owner, *others = attributes.obj["metadata"].get("ownerReferences") or [{}]
     if others:
-        raise refuse(attributes, f'node "{node}" can only create pods with a single owner reference set to itself')
+        raise reject(attributes, f'node "{node}" can only create pods with a single owner reference set to itself')
     if (owner.get("apiVersion"), owner.get("kind"), owner.get("name")) != ("v1", "Node", node):
-        raise refuse(attributes, f'node "{node}" can only create pods with an owner reference set to itself')
+        raise reject(attributes, f'node "{node}" can only create pods with an owner reference set to itself')
     if not owner.get("controller"):
-        raise refuse(attributes, f'node "{node}" can only create pods with a controller owner reference set to itself')
+        raise reject(attributes, f'node "{node}" can only create pods with a controller owner reference set to itself')
     if owner.get("blockOwnerDeletion"):
-        raise refuse(attributes, f'node "{node}" must not set blockOwnerDeletion on an owner reference')
+        raise reject(attributes, f'node "{node}" must not set blockOwnerDeletion on an owner reference')
     uid = (await get_known(attributes, "nodes", "", node))["metadata"]["uid"]
     if uid != owner.get("uid"):
-        raise refuse(attributes, f"node {node} UID mismatch: expected {owner.get('uid', '')} got {uid}")
+        raise reject(attributes, f"node {node} UID mismatch: expected {owner.get('uid', '')} got {uid}")
 
 
 def _api_references(pod: Object) -> Iterator[str]:
@@ -178,33 +178,33 @@ _EXPANSION_FIELDS = ("capacity", "conditions", "allocatedResources", "allocatedR
 
 async def _check_volume_claim(attributes: Attributes, node: str) -> None:
     if attributes.subresource != "status":
-        raise refuse(attributes, "may only update PVC status")
+        raise reject(attributes, "may only update PVC status")
     assert attributes.old is not None
     writable = {"metadata": ("managedFields", "resourceVersion"), "spec": (), "status": _EXPANSION_FIELDS}
     for part, allowed in writable.items():
         fields = {*(attributes.obj.get(part) or ()), *(attributes.old.get(part) or ())}
         if any(_changes(attributes, part, field) for field in fields.difference(allowed)):
             why = f'node "{node}" is not allowed to update fields other than status.quantity and status.conditions'
-            raise refuse(attributes, why)
+            raise reject(attributes, why)
 
 
 async def _check_lease(attributes: Attributes, node: str) -> None:
     if attributes.namespace != LEASES_NAMESPACE:
-        raise refuse(attributes, f'can only access leases in the "{LEASES_NAMESPACE}" system namespace')
+        raise reject(attributes, f'can only access leases in the "{LEASES_NAMESPACE}" system namespace')
     if _requested_name(attributes) != node:
-        raise refuse(attributes, "can only access node lease with the same name as the requesting node")
+        raise reject(attributes, "can only access node lease with the same name as the requesting node")
 
 
 async def _check_csi_node(attributes: Attributes, node: str) -> None:
     if _requested_name(attributes) != node:
-        raise refuse(attributes, "can only access CSINode with the same name as the requesting node")
+        raise reject(attributes, "can only access CSINode with the same name as the requesting node")
 
 
 async def _check_slice(attributes: Attributes, node: str) -> None:
     """Updates are left to the authorizer, because the node of a ResourceSlice is immutable."""
     if attributes.operation != UPDATE and _node_name(attributes.obj or attributes.old) != node:
         verb = attributes.operation.lower()
-        raise refuse(attributes, f"can only {verb} ResourceSlice with the same NodeName as the requesting node")
+        raise reject(attributes, f"can only {verb} ResourceSlice with the same NodeName as the requesting node")
 
 
 # Shared by the checks -------------------------------------------------------------------------------------------------
@@ -248,7 +248,7 @@ def restrict_nodes(checks: Mapping[str, Check]) -> Plugin:
         if node is None:
             return
         if not node:
-            raise refuse(attributes, f'could not determine node from user "{user.name}"')
+            raise reject(attributes, f'could not determine node from user "{user.name}"')
         if check := checks.get(attributes.resource.full_name):
             await check(attributes, node)
 

@@ -17,7 +17,7 @@ from apiserver.objects.placement import (
     missing_features,
     pod_requests,
 )
-from apiserver.server.admission.chain import UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import UPDATE, Attributes, Plugin, PluginStep, reject
 
 _OS = "kubernetes.io/os"
 
@@ -30,14 +30,14 @@ async def _check_features(attributes: Attributes) -> None:
     missing = missing_features(await _find_node(attributes), needed)
     if missing:
         why = f'pod update requires features {", ".join(missing)} which are not available on node "{spec["nodeName"]}"'
-        raise refuse(attributes, why)
+        raise reject(attributes, why)
 
 
 async def _find_node(attributes: Attributes) -> Object:
     name = attributes.obj["spec"]["nodeName"]
     node = await attributes.objects.find_known("nodes", "", name)
     if node is None:
-        raise refuse(attributes, f'node "{name}" not found')
+        raise reject(attributes, f'node "{name}" not found')
     return node
 
 
@@ -50,7 +50,7 @@ async def _check_room(attributes: Attributes) -> None:
     os = (node["metadata"].get("labels") or {}).get(_OS, "linux")
     if os != "linux":
         why = f'pod resize is only supported on linux nodes, node "{name}" is "{os}"'
-        raise refuse(attributes, why, [Cause("UnsupportedPlatform", "", "")])
+        raise reject(attributes, why, [Cause("UnsupportedPlatform", "", "")])
     room, wanted = count_resources((node.get("status") or {}).get("allocatable")), pod_requests(spec)
     missing = [
         f"{resource}, requested: {wanted[resource]}, allocatable: {room.get(resource, 0)}"
@@ -59,7 +59,7 @@ async def _check_room(attributes: Attributes) -> None:
     ]
     if missing:
         why = f"node didn't have enough allocatable resources: {'; '.join(missing)}"
-        raise refuse(attributes, why, [Cause("NodeCapacity", "", "")])
+        raise reject(attributes, why, [Cause("NodeCapacity", "", "")])
 
 
 NODE_FEATURES = Plugin(

@@ -1,6 +1,6 @@
 """PodSecurity: checks pods against the Pod Security Standards in the labels of their namespace.
 
-    pod-security.kubernetes.io/enforce     refuses pods that violate this standard
+    pod-security.kubernetes.io/enforce     rejects pods that violate this standard
     pod-security.kubernetes.io/warn        warns of pods and pod templates that violate it; by default the same as `enforce`
     pod-security.kubernetes.io/audit       adds violations by pods and pod templates to the audit log
     …-version                              the version of the standard: "latest" or "v1.30"
@@ -16,7 +16,7 @@ from typing import NamedTuple
 from apiserver.errors import Cause, invalid
 from apiserver.objects.meta import Object, find_field
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.admission.pod_standards import LATEST, LEVELS, PRIVILEGED, RESTRICTED, Pod, violations
 
 LABEL = "pod-security.kubernetes.io/"
@@ -77,7 +77,7 @@ async def _check_pod(attributes: Attributes) -> None:
     enforced = _standard(namespace, "enforce")
     problems = enforced.problems(attributes.obj)
     if problems:
-        raise refuse(attributes, f'violates PodSecurity "{enforced}": {problems}')
+        raise reject(attributes, f'violates PodSecurity "{enforced}": {problems}')
     _warn(attributes, namespace, attributes.obj)
 
 

@@ -18,7 +18,7 @@ from functools import lru_cache
 
 from apiserver.objects.meta import NAME_ALPHABET, Object, parse_quantity
 from apiserver.objects.placement import MIRROR, objects_of_pod, topology_labels
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
 PODS = ("pods",)
 
@@ -61,12 +61,12 @@ def service_account(sleep: Callable[[float], Awaitable[None]] = asyncio.sleep) -
 
 def _check_mirror(attributes: Attributes, spec: Object) -> None:
     if spec.get("serviceAccountName"):
-        raise refuse(attributes, "a mirror pod may not reference service accounts")
+        raise reject(attributes, "a mirror pod may not reference service accounts")
     if any(plural == "secrets" for plural, _, _ in objects_of_pod(attributes.obj)):
-        raise refuse(attributes, "a mirror pod may not reference secrets")
+        raise reject(attributes, "a mirror pod may not reference secrets")
     for volume in spec.get("volumes") or ():
         if any("serviceAccountToken" in source for source in (volume.get("projected") or {}).get("sources") or ()):
-            raise refuse(attributes, "a mirror pod may not use ServiceAccountToken volume projections")
+            raise reject(attributes, "a mirror pod may not use ServiceAccountToken volume projections")
 
 
 async def _find_account(attributes: Attributes, name: str, sleep: Callable[[float], Awaitable[None]]) -> Object:
@@ -79,7 +79,7 @@ async def _find_account(attributes: Attributes, name: str, sleep: Callable[[floa
         if account is not None:
             return account
     why = f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
-    raise refuse(attributes, why)
+    raise reject(attributes, why)
 
 
 def _mounts_token(spec: Object, account: Object) -> bool:
@@ -148,7 +148,7 @@ async def _set_priority(attributes: Attributes) -> None:
                 f"the {what} ({spec[field]}) must not be provided in pod spec; "
                 f"priority admission controller computed {value} from the given PriorityClass name"
             )
-            raise refuse(attributes, why)
+            raise reject(attributes, why)
         spec[field] = value
 
 
@@ -158,7 +158,7 @@ async def _find_priority_class(attributes: Attributes, spec: Object) -> Object:
     if name:
         found = await attributes.objects.find_known(PRIORITY_CLASSES, "", name)
         if found is None:
-            raise refuse(attributes, f"no PriorityClass with name {name} was found")
+            raise reject(attributes, f"no PriorityClass with name {name} was found")
         return found
     defaults = [each for each in await attributes.objects.list_known(PRIORITY_CLASSES) if each.get("globalDefault")]
     if not defaults:
@@ -180,7 +180,7 @@ async def _check_priority_class(attributes: Attributes) -> None:
     for other in await attributes.objects.list_known(PRIORITY_CLASSES):
         name = other["metadata"]["name"]
         if other.get("globalDefault") and name != attributes.name:
-            raise refuse(attributes, f"PriorityClass {name} is already marked as default. Only one default can exist")
+            raise reject(attributes, f"PriorityClass {name} is already marked as default. Only one default can exist")
 
 
 PRIORITY = Plugin(
@@ -228,16 +228,16 @@ async def _apply_runtime_class(attributes: Attributes) -> None:
     if name:
         known = await attributes.objects.find_known(RUNTIME_CLASSES, "", name)
         if known is None:
-            raise refuse(attributes, f'pod rejected: RuntimeClass "{name}" not found')
+            raise reject(attributes, f'pod rejected: RuntimeClass "{name}" not found')
         found = known
     overhead = (found.get("overhead") or {}).get("podFixed")
     if overhead:
         if spec.get("overhead") and not _is_same_amount(spec["overhead"], overhead):
-            raise refuse(attributes, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead")
+            raise reject(attributes, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead")
         spec["overhead"] = dict(overhead)
     elif spec.get("overhead"):
         why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
-        raise refuse(attributes, why)
+        raise reject(attributes, why)
     if found.get("scheduling"):
         _place(attributes, spec, found["scheduling"])
 
@@ -255,7 +255,7 @@ def _place(attributes: Attributes, spec: Object, scheduling: Object) -> None:
                 f"conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; "
                 f"pod.spec.nodeSelector[{key}] = {selector[key]}"
             )
-            raise refuse(attributes, why)
+            raise reject(attributes, why)
     if selector:
         spec["nodeSelector"] = selector
     tolerations = list(spec.get("tolerations") or [])

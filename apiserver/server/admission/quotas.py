@@ -1,4 +1,4 @@
-"""ResourceQuota: refuses objects that would exceed a quota of their namespace.
+"""ResourceQuota: rejects objects that would exceed a quota of their namespace.
 
 The new usage is stored in the quota's status in the same transaction as the object, and only if the quota has not changed. So
 concurrent writes, even on several servers, never exceed a quota, and a failed write does not count. The quota controller lowers
@@ -20,7 +20,7 @@ from apiserver.objects.placement import (
     missing_amounts,
     usage_of,
 )
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Companion, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Companion, Plugin, PluginStep, reject
 
 QUOTAS = "resourcequotas"
 _CHANGING = ("services", "persistentvolumeclaims", "persistentvolumeclaims/status", "pods/resize")
@@ -70,10 +70,10 @@ def _is_for(quota: Object, name: str, attributes: Attributes) -> bool:
     missing = missing_amounts(attributes.obj, limited) if name == "pods" else {}
     if missing:
         what = "; ".join(f"{each} for: {','.join(sorted(names))}" for each, names in sorted(missing.items()))
-        raise refuse(attributes, f"failed quota: {title}: must specify {what}")
+        raise reject(attributes, f"failed quota: {title}: must specify {what}")
     used = quota["status"].get("used") or {}
     if any(each not in used for each in limited):
-        raise refuse(attributes, f"status unknown for quota: {title}, resources: {','.join(limited)}")
+        raise reject(attributes, f"status unknown for quota: {title}, resources: {','.join(limited)}")
     return True
 
 
@@ -112,7 +112,7 @@ def _charged(attributes: Attributes, quota: Object, more: Object) -> Object:
         )
         title = quota["metadata"]["name"]
         why = f"exceeded quota: {title}, requested: {asked_text}, used: {used_text}, limited: {hard_text}"
-        raise refuse(attributes, why)
+        raise reject(attributes, why)
     return {**quota, "status": {**quota["status"], "used": new}}
 
 

@@ -17,7 +17,7 @@ from typing import Any
 
 from apiserver.errors import not_found
 from apiserver.objects.meta import Object
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import FULL_AUTHORITY, AuthorizationRequest, Rules, User, escalation_text, is_superuser
 
 GROUP = "rbac.authorization.k8s.io"
@@ -48,7 +48,7 @@ def build_plugin(
         if not why and is_aggregated and escalation_text(attributes.options.user, held, FULL_AUTHORITY):
             why = "must have cluster-admin privileges to use the aggregationRule"
         if why:
-            raise refuse(attributes, why)
+            raise reject(attributes, why)
 
     async def check_binding(attributes: Attributes) -> None:
         if is_superuser(attributes.options.user):
@@ -66,7 +66,7 @@ def build_plugin(
             raise not_found(GROUP, plural, name)
         why = escalation_text(attributes.options.user, rules_of(attributes.options.user, attributes.namespace), rules)
         if why:
-            raise refuse(attributes, why)
+            raise reject(attributes, why)
 
     def may(attributes: Attributes, verb: str, plural: str, name: str) -> bool:
         return allows(

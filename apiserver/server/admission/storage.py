@@ -9,7 +9,7 @@ Texts and rules: Kubernetes, plugin/pkg/admission/storage.
 from __future__ import annotations
 
 from apiserver.objects.meta import find_field, parse_quantity
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
 BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
 FINALIZERS = {
@@ -32,7 +32,7 @@ async def _check_resize(attributes: Attributes) -> None:
     if size is None or before is None or parse_quantity(size) <= parse_quantity(before):
         return
     if find_field(old, "status.phase") != "Bound":
-        raise refuse(attributes, "Only bound persistent volume claims can be expanded")
+        raise reject(attributes, "Only bound persistent volume claims can be expanded")
     annotations = claim["metadata"].get("annotations") or {}
     name = annotations.get(BETA_CLASS) or find_field(claim, "spec.storageClassName")
     found = await attributes.objects.find_known("storageclasses.storage.k8s.io", "", name) if name else None
@@ -41,7 +41,7 @@ async def _check_resize(attributes: Attributes) -> None:
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support "
             "resize"
         )
-        raise refuse(attributes, why)
+        raise reject(attributes, why)
 
 
 STORAGE_IN_USE = Plugin("StorageObjectInUseProtection", (PluginStep(_add_finalizer, (CREATE,), tuple(FINALIZERS)),))

@@ -1,4 +1,4 @@
-"""ValidatingAdmissionPolicy: expressions in CEL check requests. Failures refuse requests, or cause warnings or audit annotations.
+"""ValidatingAdmissionPolicy: expressions in CEL check requests. Failures reject requests, or cause warnings or audit annotations.
 
 Texts and rules: Kubernetes, apiserver/pkg/admission/plugin/policy/validating.
 """
@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
-from apiserver.server.admission.chain import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, refuse
+from apiserver.server.admission.chain import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.admission.matching import ConditionError, within_limits
 from apiserver.server.admission.policies import Case, Policies, Policy, see, with_variables
 
@@ -27,7 +27,7 @@ _CODES = {"Unauthorized": 401, "Forbidden": 403, "RequestEntityTooLarge": 413, "
 
 
 class Failure(NamedTuple):
-    """A failed validation. at: its index in the policy. is_certain: refuses the request whatever the binding's actions are."""
+    """A failed validation. at: its index in the policy. is_certain: rejects the request whatever the binding's actions are."""
 
     message: str
     reason: str = "Invalid"
@@ -99,7 +99,7 @@ async def _judge(case: Case, shown: Object) -> Judgement:
 
 def _denial(attributes: Attributes, denials: list[tuple[str, str]]) -> StatusError:
     message, reason = denials[0]
-    error = refuse(attributes, message)
+    error = reject(attributes, message)
     error.code, error.reason = _CODES[reason], reason
     error.details = {**(error.details or {}), "causes": [{"message": message}]}
     return error

@@ -1,4 +1,4 @@
-"""MutatingAdmissionWebhook and ValidatingAdmissionWebhook: other servers change or refuse objects before they are stored.
+"""MutatingAdmissionWebhook and ValidatingAdmissionWebhook: other servers change or reject objects before they are stored.
 
     mutating     called one after the other, in the order of their configurations' names. If one changes the object, the plugins
                  of this server run again, and so do the earlier webhooks whose reinvocationPolicy is IfNeeded
@@ -27,7 +27,7 @@ from apiserver.server.admission.chain import (
     Attributes,
     Plugin,
     PluginStep,
-    refuse,
+    reject,
 )
 from apiserver.server.admission.matching import ConditionError, Conditions, Matcher, objects_in
 from apiserver.server.admission.mutating import Reinvocation, replace, run_reinvocable
@@ -106,7 +106,7 @@ class Webhook:
         except ConditionError as error:
             if self._may_fail:
                 return False
-            raise refuse(attributes, str(error)) from None
+            raise reject(attributes, str(error)) from None
 
     def _note(self, attributes: Attributes, answer: ReviewResponse) -> None:
         for text in answer.warnings:

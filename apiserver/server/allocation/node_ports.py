@@ -127,9 +127,9 @@ class NodePorts:
                 continue
             if bits == self._bits:
                 return more
-            answer = await put_if_unchanged(self._kv, KEY, self._encode(bits), mod_revision=self._revision)
-            if answer.succeeded:
-                self._bits, self._revision = bits, answer.revision
+            response = await put_if_unchanged(self._kv, KEY, self._encode(bits), mod_revision=self._revision)
+            if response.succeeded:
+                self._bits, self._revision = bits, response.revision
                 return more
             await self._read()
         raise internal_error("failed to allocate a nodePort: too many others allocate at the same time")

@@ -2,7 +2,7 @@
 
     reserve ─▶ validate, admit, store ─▶ stored       releases the addresses and ports that the service no longer uses
                           │
-                          ├──────────▶ refused      releases the new addresses and ports
+                          ├──────────▶ rejected      releases the new addresses and ports
                           └──────────▶ unknown      keeps both: the service may have been stored
 
 If a server crashes before it releases addresses, `repair` releases them at the next start.
@@ -148,7 +148,7 @@ class ServiceAllocator:
             return
         self._set_families(service, before)
         if len(spec["ipFamilies"]) > 2 or any(family not in ("IPv4", "IPv6") for family in spec["ipFamilies"]):
-            return  # validation refuses it
+            return  # validation rejects it
         addresses = list(addresses_of(spec))
         for place, family in enumerate(spec["ipFamilies"]):
             wanted = addresses[place] if place < len(addresses) else ""
@@ -220,7 +220,7 @@ class ServiceAllocator:
             spec["type"] == NODE_PORT or spec.get("allocateLoadBalancerNodePorts") is not False
         )
         checks_health = needs_health_port(spec)
-        usable = {  # validation refuses the others
+        usable = {  # validation rejects the others
             "ports": spec.get("ports") if has_node_ports(spec) else [],
             "healthCheckNodePort": spec.get("healthCheckNodePort") if checks_health else 0,
         }

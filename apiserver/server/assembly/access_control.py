@@ -34,7 +34,7 @@ from apiserver.server.auth import (
 )
 from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.registry import Registry
-from kvcluster.process.private_folder import keep_private
+from kvcluster.process.private_dir import keep_private
 from kvcluster.process.user_files import read_file
 
 
@@ -130,14 +130,14 @@ class AccessControl:
     def _key_files(self) -> tuple[str, tuple[str, ...]]:
         """Files of the key that signs service account tokens, and of further keys that are accepted.
 
-        Without configured keys, a key is kept in the certificate folder. The signing key "" is one in memory.
+        Without configured keys, a key is kept in the certificate directory. The signing key "" is one in memory.
         """
         config = self._config
         signing = config.service_account_signing_key_file
         if not signing and not config.service_account_key_files and config.cert_dir:
-            folder = Path(config.cert_dir)
-            folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-            path = folder / "sa.key"
+            directory = Path(config.cert_dir)
+            directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            path = directory / "sa.key"
             if not path.exists():
                 from kvcluster.security.pki import make_key_file  # loads cryptography
 

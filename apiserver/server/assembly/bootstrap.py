@@ -69,9 +69,9 @@ def _decode(resource: Resource, obj: Object) -> Object:
 
 async def _put(kv: Client, missing: list[tuple[bytes, bytes]]) -> None:
     """Stores new objects in one transaction; if another server has stored some of them, one by one."""
-    answer = await kv.txn(
+    response = await kv.txn(
         [Compare(key, "mod", "==", 0) for key, _ in missing], [PutOp(key, value) for key, value in missing], []
     )
-    if not answer.succeeded:
+    if not response.succeeded:
         for key, value in missing:
             await kv.put_if(key, value, mod_revision=0)

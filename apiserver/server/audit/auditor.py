@@ -94,7 +94,7 @@ class Auditor:
 
 
 async def _find_user(request: Request) -> User:
-    """The user before impersonation; without a name if the credentials are wrong, for which the request is refused later."""
+    """The user before impersonation; without a name if the credentials are wrong, for which the request is rejected later."""
     if request.user is ANONYMOUS_USER:
         try:
             request.user = await request.gate.authenticator.authenticate(request.headers, request.certificate)
@@ -159,7 +159,7 @@ class _Entry:
         """A decoded body; None if it is not an object, such as the text of a log."""
         try:
             found = decode_content(body, media_type)
-        except Exception:  # the server has refused such a body already
+        except Exception:  # the server has rejected such a body already
             return None
         if self._rule.omits_managed_fields and isinstance(found, dict):
             items = found.get("items")

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from apiserver.config import AuditConfig
-from kvcluster.process.private_folder import keep_private
+from kvcluster.process.private_dir import keep_private
 
 log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from apiserver.server.auth.authorization import (
     Decision,
     Rules,
     is_superuser,
-    refusal,
+    rejection,
 )
 from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy, read_default_role, reconcile
 from apiserver.server.auth.credentials import (

@@ -1,4 +1,4 @@
-"""Requests for authorization, decisions of authorizers, and the errors for refused requests.
+"""Requests for authorization, decisions of authorizers, and the errors for rejected requests.
 
 As in kube-apiserver, <, > and & are escaped in these errors, because browsers may show them.
 """
@@ -78,7 +78,7 @@ def is_superuser(user: User) -> bool:
 _ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"})
 
 
-def _refusal_text(access: AuthorizationRequest) -> str:
+def _rejection_text(access: AuthorizationRequest) -> str:
     if access.path:
         return f'User "{access.user.name}" cannot {access.verb} path "{access.path}"'.translate(_ESCAPES)
     resource = f"{access.resource}/{access.subresource}" if access.subresource else access.resource
@@ -87,9 +87,9 @@ def _refusal_text(access: AuthorizationRequest) -> str:
     return f"{what} {where}".translate(_ESCAPES)
 
 
-def refusal(access: AuthorizationRequest, reason: str = "") -> StatusError:
+def rejection(access: AuthorizationRequest, reason: str = "") -> StatusError:
     """The error (403) for a request that is not allowed."""
-    text = f"{_refusal_text(access)}: {reason}" if reason else _refusal_text(access)
+    text = f"{_rejection_text(access)}: {reason}" if reason else _rejection_text(access)
     if not access.resource:
         return StatusError(403, "Forbidden", f"forbidden: {text}", {})
     return forbidden(access.group, access.resource, access.name, text)

@@ -16,7 +16,7 @@ from functools import partial
 from urllib.parse import unquote
 
 from apiserver.errors import bad_request
-from apiserver.server.auth.authorization import AuthorizationRequest, Decision, refusal
+from apiserver.server.auth.authorization import AuthorizationRequest, Decision, rejection
 from apiserver.server.auth.user import (
     ALL_AUTHENTICATED,
     ALL_SERVICE_ACCOUNTS,
@@ -60,7 +60,7 @@ def impersonate(user: User, headers: Mapping[str, str], decide: Callable[[Author
     for access in checks:
         decision = decide(access)
         if not decision.allowed:
-            raise refusal(access, decision.reason)
+            raise rejection(access, decision.reason)
     return User(name, uid, _all_groups(name, groups), extra)
 
 

@@ -85,7 +85,7 @@ class NodeAuthorizer:
         self._grants = Grants(rules)
 
     def decide(self, access: AuthorizationRequest) -> Decision:
-        """A refusal only means that this authorizer does not allow it."""
+        """A rejection only means that this authorizer does not allow it."""
         node = node_of(access.user)
         if node is None:
             return Decision(False)

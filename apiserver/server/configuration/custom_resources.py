@@ -17,7 +17,7 @@ from typing import Any
 
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.kinds import Catalog, Resource
-from apiserver.objects.kinds.apiextensions.definition_status import (
+from apiserver.objects.kinds.apiextensions.crd_status import (
     DELETION_DONE,
     DELETION_IN_PROGRESS,
     FINALIZER,
@@ -100,20 +100,20 @@ class CustomResources:
         definitions = self._definitions
         wanted = self._statuses(definitions)
         is_changed = await self._publish([{**each, "status": wanted[each["metadata"]["uid"]]} for each in definitions])
-        refused: StatusError | None = None
+        rejected: StatusError | None = None
         for definition in definitions:
             metadata = definition["metadata"]
             if wanted[metadata["uid"]] != definition.get("status"):
                 try:
                     await self._write_status(definition, wanted[metadata["uid"]])
                 except StatusError as error:  # such as that of a webhook
-                    refused = error
+                    rejected = error
             if metadata.get("deletionTimestamp") and FINALIZER in (metadata.get("finalizers") or ()):
                 self._remove_objects(definition)
         if is_changed:
             await keep_api_services(self._registry, self._registry.catalog)
-        if refused is not None:
-            raise refused
+        if rejected is not None:
+            raise rejected
 
     def _now(self) -> str:
         return format_time(self._registry.clock.now_s())

@@ -24,9 +24,9 @@ _HEADERS = {
     "Content-Type": "application/json",
     "User-Agent": "kube-apiserver-admission",
 }
-_REFUSED = "the server rejected our request for an unknown reason"
+_REJECTED = "the server rejected our request for an unknown reason"
 _STATUSES = {
-    400: _REFUSED,
+    400: _REJECTED,
     401: "the server has asked for the client to provide credentials",
     403: "the server does not allow access to the requested resource",
     404: "the server could not find the requested resource",
@@ -60,7 +60,7 @@ class WebhookCalls:
                     port = service.get("port") or 443
                     upstream = await self._addresses.resolve(service["namespace"], service["name"], port)
                     target = f"{upstream.url}{service.get('path') or '/'}"
-                status, answer = await self._post(upstream, client.get("caBundle") or "", f"{target}{query}", body)
+                status, response = await self._post(upstream, client.get("caBundle") or "", f"{target}{query}", body)
         except TimeoutError:
             why = "context deadline exceeded"
         except (aiohttp.ClientError, OSError, ValueError) as error:
@@ -68,7 +68,7 @@ class WebhookCalls:
         except StatusError as error:
             why = error.message
         else:
-            return _read(status, answer)
+            return _read(status, response)
         raise CallError(f'Post "{url}{query}": {why}')
 
     async def _post(self, upstream: Upstream, authorities: str, url: str, body: bytes) -> tuple[int, bytes]:
@@ -82,18 +82,18 @@ class WebhookCalls:
             session = open_session(upstream, tls, keeps_connections=True)
         try:
             try:
-                answer = await _post(session, url, body)
+                response = await _post(session, url, body)
             except aiohttp.ServerDisconnectedError:
                 if at is None:
                     raise
-                answer = await _post(session, url, body)  # the server had closed the idle connection
+                response = await _post(session, url, body)  # the server had closed the idle connection
         except BaseException:
             await session.close()
             raise
         self._idle.append((key, session))
         if len(self._idle) > MAX_IDLE:
             await self._idle.pop(0)[1].close()
-        return answer
+        return response
 
     async def close(self) -> None:
         idle, self._idle = self._idle, []

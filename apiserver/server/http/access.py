@@ -18,7 +18,7 @@ from apiserver.server.auth import (
     Gate,
     impersonate,
     is_superuser,
-    refusal,
+    rejection,
     without_bearer,
 )
 from apiserver.server.http.requests import Request
@@ -69,7 +69,7 @@ def authorize(request: Request, verb: str = "") -> None:
     authorizer = request.gate.authorizer
     question = authorization_request(request, verb)
     if not authorizer.allows(question):
-        raise refusal(question, authorizer.decide(question).reason)
+        raise rejection(question, authorizer.decide(question).reason)
 
 
 def authorization_request(request: Request, verb: str = "") -> AuthorizationRequest:
@@ -96,7 +96,7 @@ def selected(query: Mapping[str, str], field: str) -> str:
     try:
         return parse_field_selector(text).find_exact(field) or ""
     except StatusError:
-        return ""  # the handler refuses the selector
+        return ""  # the handler rejects the selector
 
 
 # Web pages ------------------------------------------------------------------------------------------------------------

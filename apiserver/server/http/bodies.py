@@ -158,7 +158,7 @@ async def read_object(
     """The body of a create or an update, without repeated owners. Raises BadRequest, UnsupportedMediaType, TooLarge.
 
     known: the stored object, whose parts replace equal ones of the body, which then need not be checked. Nobody may change them.
-    The warnings about it are added to those of the request. The client gets them even if the object is refused.
+    The warnings about it are added to those of the request. The client gets them even if the object is rejected.
     """
     media = body_media(request.headers.get("content-type", ""), is_custom=resource.is_custom)
     if media == PROTOBUF:
@@ -223,7 +223,7 @@ def _decode(body: bytes, message: str, kind: str) -> Object:
         raise bad_request(text) from None
     type_meta = {name: value for name, value in (("apiVersion", opened.api_version), ("kind", opened.kind)) if value}
     if type_meta.get("kind", kind) != kind:
-        return type_meta  # the caller refuses this type; the message cannot be decoded as `kind`
+        return type_meta  # the caller rejects this type; the message cannot be decoded as `kind`
     try:
         obj = decode_message(message, opened.message)
     except ProtobufError as error:
@@ -269,7 +269,7 @@ class Patch(NamedTuple):
     duplicates: tuple[str, ...]
     quoted: Any = None
 
-    def refusal(self, error: StatusError, old: Object) -> StatusError:
+    def rejection(self, error: StatusError, old: Object) -> StatusError:
         """The error for a patch whose result is not valid; `error` was raised when the result was decoded."""
         if error.code != 400:
             return error

@@ -1,6 +1,6 @@
 """The HTTP server: connects sockets to the pipeline.
 
-aiohttp parses HTTP/1.1, refuses malformed requests, and queues those that arrive too early. exchanges.py answers each request.
+aiohttp parses HTTP/1.1, rejects malformed requests, and queues those that arrive too early. exchanges.py answers each request.
 
 Timeouts are checked once a second for all connections: a request that takes too long is answered with 504, and a connection that
 sends no request, or does not read its response, is closed. A watch is closed when WATCH_BUFFER_BYTES wait for its client. If more
@@ -85,7 +85,7 @@ class Connection(web.RequestHandler):
         """Waits while too much is unread. Raises ConnectionError if the client hangs up."""
         await StreamWriter(
             self, self._loop
-        ).drain()  # not kept, so that there is no reference cycle (kvcluster/process/collector.py)
+        ).drain()  # not kept, so that there is no reference cycle (kvcluster/process/gc_tuning.py)
 
     @property
     def address(self) -> str:

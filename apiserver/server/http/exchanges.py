@@ -32,7 +32,7 @@ from apiserver.server.storage import Lines
 
 LINGER_S = 10.0
 LINGER_BYTES = 4 * 1024 * 1024
-"""How long, and how much of, a refused body is still read and dropped."""
+"""How long, and how much of, a rejected body is still read and dropped."""
 PIECE_BYTES = 1024 * 1024
 """A longer body is written in pieces of this size."""
 GZIP_BYTES = 128 * 1024
@@ -210,7 +210,7 @@ class Exchange:
         await self._connection.drain()
 
     async def _drop_body(self) -> bool:
-        """Reads and drops more of a refused body: a client that is still sending when its connection is closed may not see the
+        """Reads and drops more of a rejected body: a client that is still sending when its connection is closed may not see the
         response. Returns whether that was the whole body."""
         left = LINGER_BYTES
         try:

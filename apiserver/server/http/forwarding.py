@@ -153,9 +153,9 @@ async def _upgrade(
     request: Request, upstream: Upstream, target: str, headers: Headers, tls: SSLContext | None
 ) -> Response:
     own = [("host", URL(upstream.url).authority), ("connection", "Upgrade"), ("upgrade", request.headers["upgrade"])]
-    answer = await upgrade(upstream, tls, request.method, target, [*own, *headers])
-    kept = _keep(answer.headers.items())
-    if answer.streams is None:
-        return Response(answer.status, kept, answer.body)
-    kept.extend((("Connection", "Upgrade"), ("Upgrade", answer.headers.get("Upgrade", request.headers["upgrade"]))))
-    return Response(101, kept, tunnel=Tunnel(*answer.streams))
+    response = await upgrade(upstream, tls, request.method, target, [*own, *headers])
+    kept = _keep(response.headers.items())
+    if response.streams is None:
+        return Response(response.status, kept, response.body)
+    kept.extend((("Connection", "Upgrade"), ("Upgrade", response.headers.get("Upgrade", request.headers["upgrade"]))))
+    return Response(101, kept, tunnel=Tunnel(*response.streams))

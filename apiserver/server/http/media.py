@@ -1,7 +1,7 @@
 """Content negotiation: media types, and the format of a response, which the client asks for in the Accept header.
 
 Built-in kinds are served and accepted as JSON, YAML and protobuf. Custom resources have no protobuf, except for their metadata.
-Tables are JSON or YAML. As in kube-apiserver, an Accept header is refused with one of two texts: one for media types that are all
+Tables are JSON or YAML. As in kube-apiserver, an Accept header is rejected with one of two texts: one for media types that are all
 unknown, and one for media types that cannot have the form that was asked for.
 """
 

@@ -35,7 +35,7 @@ class ServerCollector(Collector):
         )
         dropped = CounterMetricFamily(
             "apiserver_dropped_requests",
-            "Requests refused because too many were being served.",
+            "Requests rejected because too many were being served.",
             labels=("request_kind",),
         )
         for kind, count in self._in_flight.now.items():

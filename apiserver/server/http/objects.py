@@ -157,7 +157,7 @@ async def patch(registry: Registry, request: Request, target: Target) -> Respons
                 is_custom=resource.is_custom, known=old,
             )  # fmt: skip
         except StatusError as error:
-            raise a_patch.refusal(error, old) from None
+            raise a_patch.rejection(error, old) from None
         if obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version:
             raise bad_request("the patch may not change kind or apiVersion")
         obj["metadata"] = dict(obj["metadata"])  # because others change it

@@ -136,7 +136,7 @@ class Uploads:
     async def read(self, connection: Line, headers: Headers, content: StreamReader) -> bytes:
         """Raises RequestEntityTooLarge, and BadRequest if the body is not valid HTTP."""
         if int(headers.values.get("content-length", "0")) > MAX_BODY_BYTES:
-            raise _refusal()
+            raise _rejection()
         if headers.expects_continue and connection.transport is not None:
             connection.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         parts: list[bytes] = []
@@ -146,7 +146,7 @@ class Uploads:
                 part = await content.readany()
                 size += len(part)
                 if size > MAX_BODY_BYTES:
-                    raise _refusal()
+                    raise _rejection()
                 parts.append(part)
                 if not content.is_eof():
                     self._count(connection, len(part))
@@ -166,5 +166,5 @@ class Uploads:
                 oldest.transport.abort()
 
 
-def _refusal() -> StatusError:
+def _rejection() -> StatusError:
     return too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")

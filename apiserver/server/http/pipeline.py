@@ -5,7 +5,7 @@
 An auditor, if there is one, wraps these steps and logs requests and responses. An interceptor wraps both: it sees every request
 and its response, and may answer in place of the server.
 
-The body of a request that is refused is never read. A request that impersonates a user (Impersonate-* headers) is authorized as
+The body of a request that is rejected is never read. A request that impersonates a user (Impersonate-* headers) is authorized as
 that user. `handle` raises nothing: every exception becomes a response.
 """
 

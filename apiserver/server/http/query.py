@@ -166,7 +166,7 @@ def parse_number(query: Mapping[str, str], name: str) -> int:
 
 
 def check_list_options(query: Mapping[str, str], *, is_watch: bool) -> None:
-    """Raises Invalid for combinations of parameters that Kubernetes refuses, with all errors."""
+    """Raises Invalid for combinations of parameters that Kubernetes rejects, with all errors."""
     match = query.get("resourceVersionMatch", "")
     initial = query.get("sendInitialEvents", "")
     if not match and not initial and not (is_watch and query.get("continue")):

@@ -139,7 +139,7 @@ class Response(NamedTuple):
 
 MAX_WARNINGS_CHARS = 4096
 MAX_WARNING_CHARS = 256
-"""Limit for each warning if all together are longer than MAX_WARNINGS_CHARS. Clients refuse responses with long headers."""
+"""Limit for each warning if all together are longer than MAX_WARNINGS_CHARS. Clients reject responses with long headers."""
 
 
 def warning_values(warnings: Iterable[str]) -> list[str]:

@@ -5,7 +5,7 @@ and send requests as its reader.
 
     the answer    its Content-Security-Policy puts it into a sandbox: an origin of its own, without storage and service workers
     its headers   only those that are about the answer itself are passed on: others change what browsers do for the whole origin
-    its requests  are refused (access.py), except to where the page comes from: the URL of the page contains a key for that,
+    its requests  are rejected (access.py), except to where the page comes from: the URL of the page contains a key for that,
                   …/pods/web/proxy/~KEY/index.html, to which browsers are led when they open …/pods/web/proxy/index.html
 """
 
@@ -58,7 +58,7 @@ def opens_page(headers: Mapping[str, str]) -> bool:
 
 
 def without_origin(headers: Mapping[str, str]) -> dict[str, str]:
-    """The headers of a request with a key, for the pod: its programs refuse requests from pages that seem foreign."""
+    """The headers of a request with a key, for the pod: its programs reject requests from pages that seem foreign."""
     return {name: value for name, value in headers.items() if name != "origin" and not name.startswith("sec-fetch-")}
 
 

@@ -45,7 +45,7 @@ async def apply_object(
     def change(live: Object) -> Object:
         obj, entries = apply_configuration(shape, live, config, writer, force=force)
         obj = deep_copy(obj)
-        # Other requests drop nulls from custom resources; here they stay, and the schema refuses them.
+        # Other requests drop nulls from custom resources; here they stay, and the schema rejects them.
         decoded = {"metadata": obj.get("metadata")} if resource.is_custom else obj
         decode_object(decoded, resource.schema, resource.version, resource.kind, field_validation="Ignore")
         metadata = obj["metadata"] = decoded.get("metadata") or {}

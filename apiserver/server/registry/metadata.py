@@ -110,7 +110,7 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
 
 
 def check_new_revision(metadata: Object) -> None:
-    """Refuses a new object with the resourceVersion of another one. Kubernetes ignores text that is no number here."""
+    """Rejects a new object with the resourceVersion of another one. Kubernetes ignores text that is no number here."""
     with contextlib.suppress(ValueError):
         if parse_revision(metadata.get("resourceVersion") or ""):
             raise bad_request("resourceVersion should not be set on objects to be created")

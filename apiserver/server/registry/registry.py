@@ -176,8 +176,8 @@ class Registry(ServedResources):
             stored = await self._try_create(resource, namespace, candidate, options, is_unnamed=is_generated)
             if stored is not None:
                 return stored if resource.hub is None else await self.view(resource, stored)
-        refuse = name_not_generated if base else already_exists
-        raise refuse(resource.rules.group, resource.rules.plural, candidate["metadata"].get("name", ""))
+        reject = name_not_generated if base else already_exists
+        raise reject(resource.rules.group, resource.rules.plural, candidate["metadata"].get("name", ""))
 
     async def _try_create(
         self, served: Resource, namespace: str, obj: Object, options: WriteOptions, *, is_unnamed: bool

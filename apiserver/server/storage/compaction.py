@@ -27,16 +27,16 @@ CHECKS = 20
 
 async def compact_once(kv: Client, version: int, revision: int) -> tuple[int, int]:
     """Compacts up to `revision`, unless another server has done it. Returns the version of the key and the store's revision."""
-    answer = await kv.txn(
+    response = await kv.txn(
         [Compare(KEY, "version", "==", version)], [PutOp(KEY, str(revision).encode())], [RangeOp(KEY)]
     )
-    if not answer.succeeded:
-        found = answer.results[0]
+    if not response.succeeded:
+        found = response.results[0]
         assert isinstance(found, RangeResult)
-        return (found.kvs[0].version if found.kvs else 0), answer.revision
+        return (found.kvs[0].version if found.kvs else 0), response.revision
     if revision > 0:
         await kv.compact(revision)
-    return version + 1, answer.revision
+    return version + 1, response.revision
 
 
 async def compact_regularly(

@@ -219,10 +219,10 @@ class StoreWatch:
             if self._next_answer is None:
                 self._next_answer = asyncio.get_running_loop().create_task(self._ask_after(self._asking))
                 self._next_answer.add_done_callback(_retrieve)
-            answer = self._next_answer
-            await asyncio.wait({answer})
-            if not answer.cancelled():  # by `stop`
-                return answer.result()
+            response = self._next_answer
+            await asyncio.wait({response})
+            if not response.cancelled():  # by `stop`
+                return response.result()
         return await self._ask()
 
     async def _ask_after(self, asking: asyncio.Future[None]) -> int:

@@ -246,7 +246,7 @@ class Stored:
         return self._views is not None and key in self._views
 
     def forget_views(self) -> None:
-        """Must be called when the object is dropped: its views refer to it (see kvcluster/process/collector.py)."""
+        """Must be called when the object is dropped: its views refer to it (see kvcluster/process/gc_tuning.py)."""
         self._views = None
 
     def at(self, revision: int) -> Stored:

@@ -213,7 +213,7 @@ class Subscriber:
         if not self._is_over:
             self._is_over = True
             self._error = error
-            end, self._end = self._end, None  # so that there is no reference cycle (see kvcluster/process/collector.py)
+            end, self._end = self._end, None  # so that there is no reference cycle (see kvcluster/process/gc_tuning.py)
             self.deliver = lambda _: False
             if end is not None:
                 end(error)

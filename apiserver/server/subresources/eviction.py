@@ -39,7 +39,7 @@ MAX_DISRUPTED_PODS = 2000
 EVICTION_RETRIES = 20
 RETRY_AFTER_S = 10
 
-_REFUSED = "Cannot evict pod as it would violate the pod's disruption budget."
+_REJECTED = "Cannot evict pod as it would violate the pod's disruption budget."
 
 
 async def post_eviction(registry: Registry, request: Request, target: Target) -> Response:
@@ -201,23 +201,23 @@ def _why_not(budget: Object) -> str:
     """The text for a budget that allows no disruption."""
     name, status = budget["metadata"]["name"], budget["status"]
     needs, has = status.get("desiredHealthy", 0), status.get("currentHealthy", 0)
-    refused = f"The disruption budget {name} does not allow evicting pods currently"
+    rejected = f"The disruption budget {name} does not allow evicting pods currently"
     condition = find_condition(budget, "DisruptionAllowed") or {}
     if condition.get("status") != "False":
         condition = {}
     reason, message = condition.get("reason", ""), condition.get("message", "")
     if message and reason == "SyncFailed":
-        return f"{refused} because it failed sync: {message}"
+        return f"{rejected} because it failed sync: {message}"
     if has <= needs:
         return f"The disruption budget {name} needs {needs} healthy pods and has {has} currently"
-    return f"{refused} ({reason}): {message}" if message else refused
+    return f"{rejected} ({reason}): {message}" if message else rejected
 
 
 def _too_many(why: str, retry_after_s: int) -> StatusError:
     details: Object = {"causes": [{"reason": "DisruptionBudget", "message": why}]}
     if retry_after_s:
         details["retryAfterSeconds"] = retry_after_s
-    return StatusError(429, "TooManyRequests", _REFUSED, details)
+    return StatusError(429, "TooManyRequests", _REJECTED, details)
 
 
 def _still_processing(name: str) -> StatusError:

@@ -33,7 +33,7 @@ HOST = "http://kubelet"
 """Start of the URLs for a kubelet. The host name is never looked up."""
 KUBELET_PORT = 10250
 CONNECT_S = 5.0
-MAX_REFUSAL_BYTES = 64 * 1024
+MAX_REJECTION_BYTES = 64 * 1024
 
 
 def choose_container(pod: Object, wanted: str) -> str:
@@ -118,8 +118,8 @@ class Kubelets:
             response = await session.get(URL(url, encoded=True), allow_redirects=False)
             if response.status == 200:
                 return ArrivingBody(session, response)
-            text = (await response.content.read(MAX_REFUSAL_BYTES)).decode("utf-8", "replace")
-            raise build_refusal(response.status, text, pod, "pods/log")
+            text = (await response.content.read(MAX_REJECTION_BYTES)).decode("utf-8", "replace")
+            raise build_rejection(response.status, text, pod, "pods/log")
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
             await session.close()
             raise internal_error(f'Get "{url}": {str(error) or "dial unix: i/o timeout"}') from error
@@ -132,7 +132,7 @@ class Kubelets:
         return await upgrade(kubelet, None if kubelet.socket else self.tls, "GET", target, headers)
 
 
-def build_refusal(status: int, text: str, pod: str, kind: str) -> StatusError:
+def build_rejection(status: int, text: str, pod: str, kind: str) -> StatusError:
     """The error for the client, from the status and text of the kubelet's response. kind: "pods/SUBRESOURCE"."""
     text = text.strip()
     if status == 400:

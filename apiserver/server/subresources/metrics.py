@@ -93,8 +93,8 @@ def _amounts(used: Iterable[ContainerUsage]) -> Object:
 async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
     """Simulated nodes share one kubelet."""
     found = {kubelets.locate(node) for node in await registry.list_known("nodes")}
-    answers = await asyncio.gather(*(_read_kubelet(kubelets, kubelet) for kubelet in found if kubelet is not None))
-    return {key: containers for answer in answers for key, containers in answer.items()}
+    responses = await asyncio.gather(*(_read_kubelet(kubelets, kubelet) for kubelet in found if kubelet is not None))
+    return {key: containers for response in responses for key, containers in response.items()}
 
 
 async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream) -> PodUsage:

@@ -1,6 +1,6 @@
 """pods/NAME/exec, attach and portforward: connects the client with the kubelet of the pod's node.
 
-    may the user create it? (403) ─► container (400) ─► node (400) ─► kubelet: 101, or its refusal ─► bytes in both directions
+    may the user create it? (403) ─► container (400) ─► node (400) ─► kubelet: 101, or its rejection ─► bytes in both directions
 
 The API server only passes bytes on: client and kubelet agree on a protocol by headers (apiserver/nodes/streaming). Source of the
 texts: Kubernetes pkg/registry/core/pod (strategy.go, StreamLocation).
@@ -21,7 +21,7 @@ from apiserver.server.registry import Registry
 from apiserver.server.subresources.kubelets import (
     CONNECT_S,
     Kubelets,
-    build_refusal,
+    build_rejection,
     choose_container,
 )
 from apiserver.server.subresources.shared import admit_connection
@@ -59,13 +59,13 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
                 ("host", "kubelet"),
                 *((name, request.headers[name]) for name in _PASSED_ON if name in request.headers),
             ]
-            answer = await kubelets.upgrade(kubelet, f"{path}?{urlencode(query)}", sent)
+            response = await kubelets.upgrade(kubelet, f"{path}?{urlencode(query)}", sent)
     except (OSError, TimeoutError, ValueError) as error:
         raise internal_error(f"error dialing backend: {str(error) or 'dial unix: i/o timeout'}") from error
-    if answer.streams is None:
-        text = answer.body.decode("utf-8", "replace")
-        raise build_refusal(answer.status, text, target.name, f"pods/{target.subresource}")
-    return Response(101, dict(answer.headers.items()), tunnel=Tunnel(*answer.streams, waits=True))
+    if response.streams is None:
+        text = response.body.decode("utf-8", "replace")
+        raise build_rejection(response.status, text, target.name, f"pods/{target.subresource}")
+    return Response(101, dict(response.headers.items()), tunnel=Tunnel(*response.streams, waits=True))
 
 
 def _describe(request: Request, target: Target) -> Object:

@@ -92,7 +92,7 @@ async def patch_scale(registry: Registry, request: Request, target: Target) -> R
             try:
                 warnings = decode_object(scale, schema, "v1", "Scale", a_patch.duplicates, options.field_validation)
             except StatusError as error:
-                raise a_patch.refusal(error, live) from None
+                raise a_patch.rejection(error, live) from None
             request.warnings.extend(warnings)
             check_names(target.resource, scale["metadata"], target.namespace, target.name)
             return scale, None

@@ -27,7 +27,7 @@ def set_true(pod: Object, kind: str, now: str, *, reason: str = "", message: str
 async def admit_connection(registry: Registry, request: Request, target: Target, fields: Object) -> None:
     """Admission control of commands in pods, forwarded ports, and requests through the proxy (operation CONNECT).
 
-    fields: the fields of the request's options object, such as PodExecOptions. Raises the StatusError of a plugin that refuses.
+    fields: the fields of the request's options object, such as PodExecOptions. Raises the StatusError of a plugin that rejects.
     """
     resource, subresource = target.resource, target.subresource
     part = resource.find_subresource(subresource)

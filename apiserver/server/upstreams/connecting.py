@@ -32,8 +32,8 @@ P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 CONNECT_S = 5.0
 MAX_HEAD_BYTES = 64 * 1024
-MAX_REFUSAL_BYTES = 1024 * 1024
-"""How much is read of the body of an answer that refuses another protocol."""
+MAX_REJECTION_BYTES = 1024 * 1024
+"""How much is read of the body of an answer that rejects another protocol."""
 _EXPIRED, _WRONG_NAME = (9, 10), 62  # X509_V_ERR_… of OpenSSL
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 
@@ -154,7 +154,7 @@ async def upgrade(
         status, answered = await ask_upgrade(reader, writer, method, target, headers)
         if status == 101:
             return Upgrade(status, answered, streams=(reader, writer))
-        body = await reader.read(min(int(answered.get("Content-Length") or 0), MAX_REFUSAL_BYTES))
+        body = await reader.read(min(int(answered.get("Content-Length") or 0), MAX_REJECTION_BYTES))
         return Upgrade(status, answered, body)
     finally:
         if status != 101:

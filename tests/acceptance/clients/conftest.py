@@ -61,12 +61,12 @@ def kubeconfig(kube: LocalCluster) -> str:
 class RestartableServer:
     """An API server that forgets its watch history when it restarts, so that older versions get status 410."""
 
-    def __init__(self, store: AsyncCluster, folder: Path) -> None:
+    def __init__(self, store: AsyncCluster, directory: Path) -> None:
         self._store = store
         [self._port] = free_ports(1)
         self.url = f"http://127.0.0.1:{self._port}"
-        self.kubeconfig = str(folder / "kubeconfig")
-        write_kubeconfig(folder / "kubeconfig", self.url)
+        self.kubeconfig = str(directory / "kubeconfig")
+        write_kubeconfig(directory / "kubeconfig", self.url)
 
     async def start(self) -> None:
         self._server = ApiServer(ApiServerConfig(port=self._port), self._store.client())

@@ -1,4 +1,4 @@
-"""A kopf operator with admission webhooks, for test_clients_kopf_admission.py. Its certificate is in $FOLDER."""
+"""A kopf operator with admission webhooks, for test_clients_kopf_admission.py. Its certificate is in $DIR."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import os
 
 import kopf
 
-FOLDER = os.environ["FOLDER"]
+DIR = os.environ["DIR"]
 
 
 @kopf.on.startup()
 def configure(settings: kopf.OperatorSettings, **_):
     settings.admission.managed = "hooks.example.com"
     settings.admission.server = kopf.WebhookServer(
-        addr="127.0.0.1", cafile=f"{FOLDER}/ca.pem", certfile=f"{FOLDER}/cert.pem", pkeyfile=f"{FOLDER}/key.pem"
+        addr="127.0.0.1", cafile=f"{DIR}/ca.pem", certfile=f"{DIR}/cert.pem", pkeyfile=f"{DIR}/key.pem"
     )
 
 

@@ -21,7 +21,7 @@ def operator(kube, tmp_path, monkeypatch) -> Iterator[None]:
     issued = issue_serving(authority, ["127.0.0.1"])
     for name, text in (("ca", authority.certificate), ("cert", issued.certificate), ("key", issued.key)):
         (tmp_path / f"{name}.pem").write_bytes(text)
-    monkeypatch.setenv("FOLDER", str(tmp_path))
+    monkeypatch.setenv("DIR", str(tmp_path))
     with kube.env(), KopfRunner(["run", "--standalone", "--all-namespaces", str(OPERATOR)]) as runner:
         for kind in ("mutating", "validating"):
             kube.wait(f"{kind}webhookconfiguration/hooks.example.com", lambda found: found.get("webhooks"))

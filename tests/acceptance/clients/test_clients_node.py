@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.clients.conftest import SHIRT
-from tests.programs import find_program
+from tests.processes import find_program
 from tests.waiting import WAIT_S
 
 TESTS = Path(__file__).parent / "client_node.test.mjs"

@@ -10,10 +10,10 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 
 
-async def start(folder: Path, *arguments: str, module: str = "apiserver") -> asyncio.subprocess.Process:
-    """Starts `python -m module arguments…` in `folder`, which is also the user's home."""
-    environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "PYTHONPATH": str(ROOT), "COLUMNS": "160"}
+async def start(directory: Path, *arguments: str, module: str = "apiserver") -> asyncio.subprocess.Process:
+    """Starts `python -m module arguments…` in `directory`, which is also the user's home."""
+    environment = {"PATH": os.environ["PATH"], "HOME": str(directory), "PYTHONPATH": str(ROOT), "COLUMNS": "160"}
     return await asyncio.create_subprocess_exec(
-        sys.executable, "-m", module, *arguments, cwd=folder, env=environment,
+        sys.executable, "-m", module, *arguments, cwd=directory, env=environment,
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip

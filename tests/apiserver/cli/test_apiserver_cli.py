@@ -24,17 +24,17 @@ from kvcluster.cluster import is_alive
 from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair
 from tests.apiserver.cli.processes import ROOT, start
 from tests.ports import free_ports
-from tests.programs import find_program
+from tests.processes import find_program
 from tests.waiting import WAIT_S
 
 WEB = str(ROOT / "examples/web.yaml")
 
 
 @asynccontextmanager
-async def up(folder: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.subprocess.Process, list[str]]]:
+async def up(directory: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.subprocess.Process, list[str]]]:
     """Runs `apiserver up` and yields the process and the lines that it printed until the cluster was ready."""
-    kubeconfig = folder / "kubeconfig"
-    process = await start(folder, "up", "--port", "0", "--kubeconfig", str(kubeconfig), *arguments)
+    kubeconfig = directory / "kubeconfig"
+    process = await start(directory, "up", "--port", "0", "--kubeconfig", str(kubeconfig), *arguments)
     assert process.stdout is not None and process.stderr is not None
     lines: list[str] = []
     try:
@@ -128,7 +128,7 @@ async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_pa
         assert (tmp_path / "kubeconfig").read_text() == first
 
 
-async def test_clusters_that_start_together_in_one_folder_write_different_kubeconfigs(tmp_path: Path):
+async def test_clusters_that_start_together_in_one_directory_write_different_kubeconfigs(tmp_path: Path):
     """Each `make up` runs without --kubeconfig."""
     running = [await start(tmp_path, "up", "--port", "0", "--nodes", "0") for _ in range(2)]
     try:
@@ -164,10 +164,10 @@ async def test_killing_up_ends_its_processes(tmp_path: Path):
 SECURE = ("--nodes", "1", "--apply", WEB, "--authorization-mode", "RBAC", "--store-port", "0")
 
 
-async def check_secure(folder: Path, lines: list[str]) -> None:
+async def check_secure(directory: Path, lines: list[str]) -> None:
     """Checks that the pods run, and that API server and store use TLS. lines: the output of `up`."""
     assert sum("Running" in line for line in lines) == 3
-    document = yaml.safe_load((folder / "kubeconfig").read_text())
+    document = yaml.safe_load((directory / "kubeconfig").read_text())
     assert document["clusters"][0]["cluster"]["server"].startswith("https://127.0.0.1:")
     assert "client-key-data" in document["users"][0]["user"]
     assert "pods/default/web" in await run_printed_etcdctl(lines)

@@ -38,9 +38,9 @@ started m0
 """
 
 
-async def run(folder: Path, *arguments: str) -> str:
+async def run(directory: Path, *arguments: str) -> str:
     """What a command prints."""
-    out, error = await (await start(folder, *arguments)).communicate()
+    out, error = await (await start(directory, *arguments)).communicate()
     return (out + error).decode()
 
 

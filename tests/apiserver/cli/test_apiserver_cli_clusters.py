@@ -11,12 +11,12 @@ import pytest
 
 from apiserver.cli.clusters import find_kubeconfig
 from kvcluster.cluster import ClusterError
-from kvcluster.process.private_folder import try_lock
+from kvcluster.process.private_dir import try_lock
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The current folder, in which clusters write their kubeconfig; no cluster runs in the background."""
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The current directory, in which clusters write their kubeconfig; no cluster runs in the background."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "production"))
@@ -39,16 +39,16 @@ def run(kubeconfig: Path, running: ExitStack) -> Path:
     return kubeconfig
 
 
-def test_it_is_the_one_that_runs_in_the_current_folder(folder: Path, running: ExitStack):
-    (folder / "kubeconfig").touch()  # of a cluster that was killed
-    second = run(folder / "kubeconfig-2", running)
+def test_it_is_the_one_that_runs_in_the_current_directory(directory: Path, running: ExitStack):
+    (directory / "kubeconfig").touch()  # of a cluster that was killed
+    second = run(directory / "kubeconfig-2", running)
     assert find_kubeconfig() == second
     assert find_kubeconfig(Path("other")) == Path("other")
 
 
-def test_the_user_has_to_choose_between_several(folder: Path, running: ExitStack):
+def test_the_user_has_to_choose_between_several(directory: Path, running: ExitStack):
     for name in ("kubeconfig", "kubeconfig-2"):
-        run(folder / name, running)
+        run(directory / name, running)
     with pytest.raises(ClusterError, match=r"2 clusters .* \.kvcluster/kubeconfig, \.kvcluster/kubeconfig-2"):
         find_kubeconfig()
 

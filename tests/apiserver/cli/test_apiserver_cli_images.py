@@ -70,7 +70,7 @@ def test_a_port_has_two_numbers(run, monkeypatch):
     assert (code, lines[-1]) == (2, 'Error: Invalid value: "80"; expected for example 8080:80')
 
 
-def test_files_that_are_not_images_are_refused(run, tmp_path):
+def test_files_that_are_not_images_are_rejected(run, tmp_path):
     (tmp_path / "text").write_text("text")
     assert run("load", str(tmp_path / "text"))[0] == 1
     assert run("load", "missing.tar") == (1, ["apiserver: no such file: missing.tar"])

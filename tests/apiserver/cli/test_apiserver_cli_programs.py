@@ -25,17 +25,17 @@ from tests.apiserver.cli.processes import ROOT, start
 from tests.waiting import WAIT_S
 
 
-async def run(folder: Path, *arguments: str) -> tuple[int | None, str, str]:
+async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
     """Runs a command and returns its exit code, output and errors."""
-    process = await start(folder, *arguments)
+    process = await start(directory, *arguments)
     out, err = await process.communicate()
     return process.returncode, out.decode(), err.decode()
 
 
 @asynccontextmanager
-async def up(folder: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.subprocess.Process, dict[str, Any]]]:
+async def up(directory: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.subprocess.Process, dict[str, Any]]]:
     """Runs `apiserver up --json` and yields the process and its decoded output."""
-    process = await start(folder, "up", "--json", *arguments)
+    process = await start(directory, "up", "--json", *arguments)
     assert process.stdout is not None and process.stderr is not None
     try:
         line = await process.stdout.readline()
@@ -48,7 +48,7 @@ async def up(folder: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.subpr
 
 
 def has_files(found: dict[str, Any]) -> bool:
-    """Whether the temporary folder of a cluster exists."""
+    """Whether the temporary directory of a cluster exists."""
     return Path(found["kubeconfig"]).parent.exists()
 
 
@@ -111,9 +111,9 @@ async def test_the_cluster_ends_when_its_standard_input_is_closed(tmp_path: Path
     assert not has_files(found)
 
 
-async def run_nodes(folder: Path, kubeconfig: str, *flags: str) -> str:
+async def run_nodes(directory: Path, kubeconfig: str, *flags: str) -> str:
     """Runs `apiserver nodes` until there are three ready nodes, and returns what it has printed."""
-    process = await start(folder, "nodes", "--kubeconfig", kubeconfig, *flags)
+    process = await start(directory, "nodes", "--kubeconfig", kubeconfig, *flags)
     assert process.stdout is not None
     line = await process.stdout.readline()
     while len(await asyncio.to_thread(ready_nodes, kubeconfig)) < 3:
@@ -163,8 +163,8 @@ async def test_programs_that_start_together_run_different_nodes(tmp_path: Path):
     assert sorted(lines) == [f"running node-{first} to node-{first + 1}\n".encode() for first in (1, 3)]
 
 
-def modes_of_files_with(text: str, folder: Path) -> dict[str, int]:
-    files = [path for path in folder.rglob("*") if path.is_file() and text in path.read_text()]
+def modes_of_files_with(text: str, directory: Path) -> dict[str, int]:
+    files = [path for path in directory.rglob("*") if path.is_file() and text in path.read_text()]
     return {path.name: path.stat().st_mode & 0o777 for path in files}
 
 

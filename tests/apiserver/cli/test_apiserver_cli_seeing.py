@@ -19,7 +19,7 @@ from typer.testing import CliRunner
 from apiserver.cli.app import app
 from apiserver.cluster import LocalCluster
 from apiserver.objects.kinds.core.pod_row import pod_status
-from tests.programs import run_process
+from tests.processes import run_process
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.kube(nodes=2)

@@ -71,7 +71,7 @@ def test_the_compaction_interval_is_parsed(text: str, seconds: float):
         ("--max-events", "0"),
     ],
 )
-def test_an_invalid_value_is_refused(flag: str, text: str):
+def test_an_invalid_value_is_rejected(flag: str, text: str):
     for command in (["serve", "--etcd-servers", "http://127.0.0.1:1"], ["up"]):
         run = CliRunner().invoke(app, [*command, f"{flag}={text}"])
         assert run.exit_code == 2

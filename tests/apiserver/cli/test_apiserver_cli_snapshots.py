@@ -17,7 +17,7 @@ from apiserver.objects.protobuf import encode_object
 from kvcluster.client.sync import connect
 from tests.apiserver.cli.processes import start
 from tests.apiserver.cli.test_apiserver_cli import up
-from tests.programs import find_program, kubectl_command, run_etcd
+from tests.processes import find_program, kubectl_command, run_etcd
 from tests.waiting import WAIT_S
 
 DEAD_SINCE = "2024-05-01T10:00:00Z"
@@ -113,9 +113,9 @@ STORED = {
 @pytest.fixture(scope="module")
 def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A snapshot that etcdctl has saved."""
-    folder = tmp_path_factory.mktemp("etcd")
-    file = folder / "backup.db"
-    with run_etcd(folder / "data") as url:
+    directory = tmp_path_factory.mktemp("etcd")
+    file = directory / "backup.db"
+    with run_etcd(directory / "data") as url:
         with connect(url, timeout_s=WAIT_S) as store:
             for key, value in STORED.items():
                 store.put(f"/registry/{key}".encode(), value)
@@ -164,7 +164,7 @@ def damaged(request: pytest.FixtureRequest, backup: Path, tmp_path: Path) -> Pat
     return file
 
 
-async def test_a_damaged_backup_is_refused(tmp_path: Path, damaged: Path):
+async def test_a_damaged_backup_is_rejected(tmp_path: Path, damaged: Path):
     process = await start(tmp_path, "up", "--from-snapshot", str(damaged), "--data-dir", "data")
     _, said = await process.communicate()
     assert process.returncode == 1

@@ -14,9 +14,9 @@ from tests.apiserver.cli.processes import ROOT, start
 PAGE = (ROOT / "docs/try.md").read_text()
 
 
-async def run(folder: Path, *arguments: str) -> tuple[int | None, str, str]:
+async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
     """Exit code, output and errors of `apiserver try`."""
-    process = await start(folder, "try", *arguments)
+    process = await start(directory, "try", *arguments)
     out, error = await process.communicate()
     return process.returncode, out.decode(), error.decode()
 
@@ -33,7 +33,7 @@ async def test_the_example_of_the_page(tmp_path: Path):
     assert (code, error) == (1, "")
     assert re.sub(r"cart-\w+-\w+", "cart-9d58fb599-lvn8k", out) == snippets("text")[0]
     summary = (tmp_path / "summary.md").read_text()
-    assert "| refused | ` deployment/web ` | ` deploy/shop.yaml ` | ` deployments.apps" in summary
+    assert "| rejected | ` deployment/web ` | ` deploy/shop.yaml ` | ` deployments.apps" in summary
 
 
 async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
@@ -106,14 +106,14 @@ async def test_mistakes_are_explained(tmp_path: Path):
     found = dict(zip(lines[:-1:2], map(str.strip, lines[1::2]), strict=False))
     assert list(found) == [
         "warning: pod/spy -n strict (all.yaml)",
-        "refused: wid`get|/w (all.yaml)",
+        "rejected: wid`get|/w (all.yaml)",
         "not ready: pod/crash (all.yaml)",
         "not ready: pod/crash-later (all.yaml)",
         "not ready: job/fails (all.yaml)",
     ]
-    warning, refusal, crash, later, job = found.values()
+    warning, rejection, crash, later, job = found.values()
     assert warning == 'would violate PodSecurity "baseline:latest": host namespaces (hostPID=true)'
-    assert refusal == 'no matches for kind "Wid`get|" in version "example.com/v1"'
+    assert rejection == 'no matches for kind "Wid`get|" in version "example.com/v1"'
     assert crash.startswith("CrashLoopBackOff: back-off 5m0s restarting failed container=c")
     assert later.endswith("; exit code 2")
     assert job.startswith("failed: Job has reached the specified backoff limit")

@@ -9,7 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from tests.apiserver.cli.processes import start
-from tests.programs import find_program
+from tests.processes import find_program
 
 READY = "all are accepted and ready"
 MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\n"
@@ -25,17 +25,17 @@ rules: []
 """
 
 
-async def run(folder: Path, *arguments: str, stdin: str = "") -> tuple[int | None, str]:
+async def run(directory: Path, *arguments: str, stdin: str = "") -> tuple[int | None, str]:
     """The exit code, and the output with the errors."""
-    process = await start(folder, "try", *arguments)
+    process = await start(directory, "try", *arguments)
     out, error = await process.communicate(stdin.encode())
     return process.returncode, out.decode() + error.decode()
 
 
-def write(folder: Path, **files: str) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
+def write(directory: Path, **files: str) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
     for name, text in files.items():
-        (folder / f"{name}.yaml").write_text(text)
+        (directory / f"{name}.yaml").write_text(text)
 
 
 async def test_standard_input_and_several_files_are_tried_together(tmp_path: Path):
@@ -57,7 +57,7 @@ async def test_kustomizations_are_built_unless_they_are_parts_of_others(tmp_path
 
 
 async def test_a_file_that_cannot_be_read_does_not_hide_the_others(tmp_path: Path):
-    write(tmp_path, broken="a: [", half=f"kind: Pod\n---\n{MAP % 'a'}", refused=MAP % "A")
+    write(tmp_path, broken="a: [", half=f"kind: Pod\n---\n{MAP % 'a'}", rejected=MAP % "A")
     write(tmp_path / "chart", Chart="name: shop", values="replicas: 3")
     code, out = await run(tmp_path, ".")
     assert code == 1
@@ -65,7 +65,7 @@ async def test_a_file_that_cannot_be_read_does_not_hide_the_others(tmp_path: Pat
         "unreadable: broken.yaml",
         "unreadable: chart",
         "unreadable: half.yaml",
-        "refused: configmap/A (refused.yaml)",
+        "rejected: configmap/A (rejected.yaml)",
         "2 objects, 4 problems",
     ]
     assert "    document 1: needs apiVersion and kind\n" in out
@@ -79,10 +79,10 @@ async def test_the_result_can_be_json_or_a_junit_report(tmp_path: Path):
     assert (code, result["objects"]) == (1, 2)
     assert [(each["problem"], each["object"], each["file"]) for each in result["findings"]] == [
         ("unreadable", "", "broken.yaml"),
-        ("refused", "configmap/A", "all.yaml"),
+        ("rejected", "configmap/A", "all.yaml"),
     ]
     code, out = await run(tmp_path, ".", "--output", "junit")
     suite = ElementTree.fromstring(out)
     assert (code, suite.get("tests"), suite.get("failures")) == (1, "3", "2")
     failed = {case.get("name"): [failure.get("type") for failure in case.iter("failure")] for case in suite}
-    assert failed == {"configmap/a": [], "configmap/A": ["refused"], "broken.yaml": ["unreadable"]}
+    assert failed == {"configmap/a": [], "configmap/A": ["rejected"], "broken.yaml": ["unreadable"]}

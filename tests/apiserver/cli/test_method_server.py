@@ -14,10 +14,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from apiserver.cli.method_server import serve_methods
+from apiserver.cli.test_api import serve_methods
 from apiserver.cluster import AsyncLocalCluster
 from kvcluster.process.loop_thread import LoopThread
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -64,7 +64,7 @@ class Kube(NamedTuple):
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Kube]:
-    clock = SteerableClock("manual")
+    clock = VirtualClock("manual")
     thread, stack = LoopThread("the cluster", clock.new_event_loop), AsyncExitStack()
 
     async def start() -> Kube:

@@ -63,13 +63,13 @@ async def test_errors_of_the_server_and_invalid_arguments_raise(client):
 
 async def test_a_wrong_uid_or_resource_version_is_a_conflict(client):
     pod = await client.create("pods", POD)
-    with pytest.raises(StatusError) as refused:
+    with pytest.raises(StatusError) as rejected:
         await client.delete("pods", "p", "default", uid="another")
-    assert refused.value.reason == "Conflict"
+    assert rejected.value.reason == "Conflict"
     await client.update("pods", {**pod, "metadata": {**pod["metadata"], "labels": {"a": "1"}}})
-    with pytest.raises(StatusError) as refused:
+    with pytest.raises(StatusError) as rejected:
         await client.update("pods", {**pod, "metadata": {**pod["metadata"], "labels": {"a": "2"}}})
-    assert refused.value.reason == "Conflict"
+    assert rejected.value.reason == "Conflict"
 
 
 def config_map(value: str) -> dict:
@@ -116,7 +116,7 @@ async def test_an_expired_page_restarts_the_list(client, api):
     assert len(items) == 5
 
 
-async def test_requests_refused_with_429_are_repeated_after_retry_after(client, api, clock, settle):
+async def test_requests_rejected_with_429_are_repeated_after_retry_after(client, api, clock, settle):
     throttled = StatusError(429, "TooManyRequests", "later")
     api.fail("POST", throttled, times=2, headers={"Retry-After": "3"})
     task = asyncio.create_task(client.create("pods", POD))
@@ -139,12 +139,12 @@ async def test_a_watch_is_closed_at_the_end_of_its_block(client):
     assert [event async for event in stream] == []
 
 
-async def test_a_refused_watch_and_an_error_event_raise(client, api):
+async def test_a_rejected_watch_and_an_error_event_raise(client, api):
     await client.create("pods", POD)
     api.compact()
-    with pytest.raises(StatusError) as refused:
+    with pytest.raises(StatusError) as rejected:
         await client.watch("pods", resource_version="0")
-    assert refused.value.code == 410
+    assert rejected.value.code == 410
     stream = await client.watch("pods", resource_version=str(api.version))
     api.streams[0].lines.put_nowait(b'{"type":"ERROR","object":{"kind":"Status","code":410,"reason":"Expired"}}\n')
     with pytest.raises(StatusError) as caught:
@@ -247,9 +247,9 @@ async def test_an_http_error_without_a_status_object_raises_its_text(server):
     handlers.append(respond)
     transport = HttpTransport(url)
     try:
-        with pytest.raises(StatusError, match="a proxy says no") as refused:
+        with pytest.raises(StatusError, match="a proxy says no") as rejected:
             await Client(transport).get("pods", "p", "ns")
-        assert (refused.value.code, refused.value.reason) == (503, "ServiceUnavailable")
+        assert (rejected.value.code, rejected.value.reason) == (503, "ServiceUnavailable")
     finally:
         await transport.close()
 

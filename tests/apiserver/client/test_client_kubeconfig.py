@@ -84,9 +84,9 @@ def test_exec_plugin_supplies_the_token(tmp_path):
     ],
 )
 def test_the_error_for_an_invalid_kubeconfig_names_file_and_field(tmp_path, fields, message):
-    with pytest.raises(KubeconfigError) as refused:
+    with pytest.raises(KubeconfigError) as rejected:
         load_kubeconfig(write_kubeconfig(tmp_path / "k", **fields))
-    assert message in str(refused.value) and str(tmp_path / "k") in str(refused.value)
+    assert message in str(rejected.value) and str(tmp_path / "k") in str(rejected.value)
 
 
 def test_only_the_given_path_is_read(tmp_path, monkeypatch):

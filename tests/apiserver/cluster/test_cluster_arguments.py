@@ -14,7 +14,7 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from apiserver.pytest_plugin import mark_etcd, mark_kube
-from apiserver.server.traffic import FaultRule, Journal
+from apiserver.server.fault_injection import FaultRule, Journal
 from kvcluster import AsyncCluster, Cluster
 
 

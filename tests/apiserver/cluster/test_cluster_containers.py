@@ -10,7 +10,7 @@ from apiserver import LocalCluster
 from apiserver.nodes.runtimes import missing_packages
 from apiserver.nodes.runtimes.cri import ImageArchives
 from tests.apiserver.nodes.runtimes.containers import write_busybox
-from tests.programs import kubectl_command
+from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
 WEB = """

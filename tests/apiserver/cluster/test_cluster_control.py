@@ -99,7 +99,7 @@ def test_wrong_requests_are_explained(kube: LocalCluster):
     assert ask(kube.url, "node-0/explode")[0] == 404
 
 
-def test_pages_of_other_origins_are_refused(kube: LocalCluster):
+def test_pages_of_other_origins_are_rejected(kube: LocalCluster):
     assert ask(kube.url, "scheduler/kill", Origin="https://evil.example")[0] == 403
     assert ask(kube.url, "scheduler/start") == (400, "scheduler is running")
 
@@ -111,8 +111,8 @@ async def test_only_an_administrator_may_break_the_cluster(tmp_path: Path):
             file.write_text(yaml.safe_dump(cluster.kubeconfig(user)))
             async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(file))) as client:
                 for method, path in (("GET", "members"), ("POST", "scheduler/kill")):
-                    answer = await client.transport.request(method, f"/kvcluster/{path}")
-                    assert answer.status == status
+                    response = await client.transport.request(method, f"/kvcluster/{path}")
+                    assert response.status == status
 
 
 async def test_a_cluster_whose_store_has_an_alarm_is_not_ready():

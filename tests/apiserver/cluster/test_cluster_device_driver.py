@@ -12,12 +12,12 @@ import grpc
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.nodes.devices import FOLDER_ANNOTATION
+from apiserver.nodes.devices import DIR_ANNOTATION
 from apiserver.nodes.runtimes import missing_packages
 from apiserver.nodes.runtimes.cri import ImageArchives
 from kvcluster import pb
 from tests.apiserver.nodes.runtimes.containers import write_busybox
-from tests.programs import kubectl_command, run_process
+from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
 EXAMPLE = Path(__file__).resolve().parents[3] / "examples" / "device_driver"
@@ -50,9 +50,9 @@ def test_containers_get_the_devices_that_a_driver_prepares(tmp_path, monkeypatch
                     variables += islice(log.stdout, count)
                     log.terminate()
             assert sorted(variables) == ["GPU_0=ready\n", "GPU_1=ready\n", "GPU_2=ready\n"]
-            folder = Path(kube.get("node/node-0")["metadata"]["annotations"][FOLDER_ANNOTATION])
-            assert list_devices(folder / "pod-resources" / "kubelet.sock") == ["gpu-0", "gpu-1", "gpu-2"]
-            assert len([*(folder / "cdi").iterdir()]) == 2
+            directory = Path(kube.get("node/node-0")["metadata"]["annotations"][DIR_ANNOTATION])
+            assert list_devices(directory / "pod-resources" / "kubelet.sock") == ["gpu-0", "gpu-1", "gpu-2"]
+            assert len([*(directory / "cdi").iterdir()]) == 2
             for pod in ("training", "inference"):
                 kube.delete(f"pod/{pod}")
-            assert not [*(folder / "cdi").iterdir()]
+            assert not [*(directory / "cdi").iterdir()]

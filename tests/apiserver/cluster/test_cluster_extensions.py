@@ -81,7 +81,7 @@ def test_a_controller_runs_beside_the_built_in_ones():
         ({"controllers": [Favourite]}, TypeError, "by its name, or given as a subclass of Controller"),
     ],
 )
-def test_invalid_plugins_and_controllers_are_refused_before_the_start(
+def test_invalid_plugins_and_controllers_are_rejected_before_the_start(
     options: Any, error: type[Exception], message: str
 ):
     with pytest.raises(error, match=message):

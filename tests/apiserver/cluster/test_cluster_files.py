@@ -41,7 +41,7 @@ def test_the_kubeconfig_of_a_local_cluster_can_be_overwritten(tmp_path: Path):
     ("text", "message"),
     [("a: [", "not YAML"), ("- 1", "expected an object"), ("kind: Pod", "needs apiVersion and kind")],
 )
-def test_invalid_manifests_are_refused(tmp_path: Path, text: str, message: str):
+def test_invalid_manifests_are_rejected(tmp_path: Path, text: str, message: str):
     path = tmp_path / "m.yaml"
     path.write_text(text)
     with pytest.raises(ManifestError, match=message):

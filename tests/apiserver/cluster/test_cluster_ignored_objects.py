@@ -28,8 +28,8 @@ def running():
 def create(kube: LocalCluster, resource: str, obj: dict) -> list[str]:
     """Returns the warnings."""
     url = f"{kube.url}/apis/networking.k8s.io/v1/namespaces/default/{resource}"
-    with urlopen(Request(url, json.dumps(obj).encode(), {"Content-Type": "application/json"})) as answer:
-        return answer.headers.get_all("Warning", [])
+    with urlopen(Request(url, json.dumps(obj).encode(), {"Content-Type": "application/json"})) as response:
+        return response.headers.get_all("Warning", [])
 
 
 def test_network_policies(kube: LocalCluster):

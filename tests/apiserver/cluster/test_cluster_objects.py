@@ -44,7 +44,7 @@ def test_applying_again_changes_the_object(kube: LocalCluster):
     assert config is not None and config["data"] == {"mode": "new"}
 
 
-def test_files_folders_and_lists_of_objects_can_be_applied(kube: LocalCluster, tmp_path: Path):
+def test_files_directories_and_lists_of_objects_can_be_applied(kube: LocalCluster, tmp_path: Path):
     (tmp_path / "1.yaml").write_text("apiVersion: v1\nkind: Namespace\nmetadata: {name: team}\n")
     (tmp_path / "2.json").write_text(
         '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "namespace": "team"}}'
@@ -102,7 +102,7 @@ def test_the_error_after_a_timeout_describes_the_object(kube: LocalCluster):
 
 
 @pytest.mark.parametrize("reference", ["web", "pod/", "pod/a/b", "nonsense/a"])
-def test_invalid_references_are_refused(kube: LocalCluster, reference: str):
+def test_invalid_references_are_rejected(kube: LocalCluster, reference: str):
     with pytest.raises(ValueError, match="names no object|has no resource"):
         kube.get(reference)
 

@@ -18,7 +18,7 @@ from apiserver.nodes.runtimes import RuntimeFailure, Sandbox, missing_packages
 from apiserver.nodes.runtimes.node_network import BareNode
 from tests.apiserver.changes import until
 from tests.apiserver.nodes.kubelet.fake_runtime import FakeRuntime
-from tests.programs import kubectl_command
+from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
 MARK = uuid4().hex
@@ -98,11 +98,11 @@ def test_pods_cannot_take_the_rights_of_an_administrator():
         })  # fmt: skip
         kube.wait("pod/thief", "Succeeded", timeout_s=WAIT_S)
         logs = subprocess.run([*command, "logs", "thief"], capture_output=True, text=True, timeout=WAIT_S).stdout
-        *_, refusal, own = logs.splitlines()
-        assert "(Forbidden)" in refusal and own == "system:serviceaccount:default:default"
+        *_, rejection, own = logs.splitlines()
+        assert "(Forbidden)" in rejection and own == "system:serviceaccount:default:default"
 
 
-def test_an_unknown_runtime_is_refused():
+def test_an_unknown_runtime_is_rejected():
     with pytest.raises(ValueError, match="runtime is 'docker'; it must be one of: simulated, process, cri"):
         LocalCluster(runtime="docker")
 

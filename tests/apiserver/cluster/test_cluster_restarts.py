@@ -14,7 +14,7 @@ import pytest
 from apiserver.client import Client, is_ready
 from apiserver.cluster import AsyncLocalCluster, LocalCluster, SupervisedCluster, components, processes
 from apiserver.controllers import Controller
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed
 from tests.clocks import ManualTimerClock
 from tests.waiting import WAIT_S
@@ -100,7 +100,7 @@ def test_controllers_that_crash_are_restarted():
 
 
 def test_the_error_of_a_part_that_always_fails_is_in_cluster_failed():
-    clock = SteerableClock("auto")
+    clock = VirtualClock("auto")
 
     async def wait_failed() -> None:
         controllers = [crashing(1000)]
@@ -125,7 +125,7 @@ async def test_a_part_can_be_killed_and_started():
 
 
 def test_a_part_that_was_given_up_can_be_started():
-    clock, controller = SteerableClock("auto"), crashing(components.MAX_FAILURES)
+    clock, controller = VirtualClock("auto"), crashing(components.MAX_FAILURES)
 
     async def start_it_again() -> None:
         async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=["*", controller], time=clock) as cluster:

@@ -1,6 +1,6 @@
 """A cluster reaches the same end, and nearly as soon, if one request of its scheduler, controllers or nodes goes wrong.
 
-Each scenario runs once without a fault. Then it is repeated: each time, another request is refused, delayed or gets no answer, or
+Each scenario runs once without a fault. Then it is repeated: each time, another request is rejected, delayed or gets no answer, or
 all watches break or expire while it is on its way.
 
 The cluster also reaches the same end after a long fault: a component or the store is out for one or for ten minutes (outages.py),
@@ -22,8 +22,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from apiserver.cluster import AsyncLocalCluster
-from apiserver.server.traffic import FaultRule, Faults
-from kvcluster.timing.steerable_clock import SteerableClock
+from apiserver.server.fault_injection import FaultRule, Faults
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.outages import OUTAGES
 from tests.apiserver.cluster.scenarios import (
     DEPLOYMENT,
@@ -37,7 +37,7 @@ from tests.apiserver.cluster.scenarios import (
     running,
 )
 
-FAULTS = ("refused", "delayed", "cut", "watches break", "watches expire")
+FAULTS = ("rejected", "delayed", "cut", "watches break", "watches expire")
 OWN = "kube*"
 """The user agents of the scheduler, the controllers and the nodes."""
 DELAY_S = 8.0
@@ -120,7 +120,7 @@ def find_spots(cluster: AsyncLocalCluster) -> list[Spot]:
 def inject(faults: Faults, fault: str, spot: Spot) -> FaultRule:
     # With a star, resources of definitions that do not exist yet are allowed.
     match: Any = {"user_agent": spot.program, "verb": spot.verb, "resource": f"{spot.resource}*", "nth": spot.nth}
-    if fault == "refused":
+    if fault == "rejected":
         return faults.fail(500, **match)
     if fault == "cut":
         return faults.cut(**match)
@@ -239,7 +239,7 @@ def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
         cluster = AsyncLocalCluster(nodes=2, devices="h100", time=CLOCK, seed=1)
         await cluster.start()
         await cluster.wait_ready()
-        await cluster.mark_first()
+        await cluster.set_baseline()
         return cluster
 
     cluster = runner.run(start())
@@ -247,7 +247,7 @@ def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
     runner.run(cluster.stop())
 
 
-CLOCK = SteerableClock("manual")
+CLOCK = VirtualClock("manual")
 SLOW = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 

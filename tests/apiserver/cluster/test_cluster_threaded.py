@@ -16,8 +16,8 @@ from kubernetes import client as blocking_clients
 from kubernetes import config
 
 from apiserver import LocalCluster
-from apiserver.server.traffic import LoggedRequest
-from tests.programs import run_process
+from apiserver.server.fault_injection import LoggedRequest
+from tests.processes import run_process
 from tests.waiting import WAIT_S
 
 POD = {
@@ -189,7 +189,7 @@ def test_a_restored_node_has_the_labels_of_the_snapshot():
         assert labels.items() <= kube.get("node/node-0")["metadata"]["labels"].items()
 
 
-def test_restore_fails_if_the_snapshot_refuses_the_nodes():
+def test_restore_fails_if_the_snapshot_rejects_the_nodes():
     leases = {"apiGroups": ["coordination.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["leases"]}
     api, policy = "admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy"
     rules = {"matchConstraints": {"resourceRules": [leases]}, "validations": [{"expression": "false"}]}

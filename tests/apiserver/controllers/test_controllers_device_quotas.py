@@ -34,7 +34,7 @@ async def add_class(world, name: str = "gpu.example.com", **spec: str) -> None:
     await world.client.create(CLASSES, {"metadata": {"name": name}, "spec": spec})
 
 
-async def test_a_quota_refuses_the_ninth_gpu(world):
+async def test_a_quota_rejects_the_ninth_gpu(world):
     await world.run("resourcequota-controller")
     await add_quota(world, {GPUS: "8"})
     for name in ("a", "b"):

@@ -183,12 +183,12 @@ async def test_the_collector_watches_only_metadata_where_possible(world):
 async def test_resources_are_still_watched_after_a_failed_discovery(world):
     class Failing(WithoutAccept):
         documents: tuple[str, ...] = ()
-        refused = 0
+        rejected = 0
         watches = 0
 
         async def request(self, method, path, **rest):
             if path in self.documents:
-                self.refused += 1
+                self.rejected += 1
                 raise ServerUnreachableError("timed out")
             return await super().request(method, path, **rest)
 
@@ -203,7 +203,7 @@ async def test_resources_are_still_watched_after_a_failed_discovery(world):
     for transport.documents in (("/api/v1", "/apis/apps/v1"), ()):
         world.clock.advance(REDISCOVER_S)
         await world.settle()
-    assert transport.refused == 2
+    assert transport.rejected == 2
     assert transport.watches == watches, "watches were ended, and begun again"
 
 

@@ -201,7 +201,7 @@ async def test_of_equal_pods_the_lowest_indexes_are_deleted_first(jobs):
 
 
 async def test_stopped_pods_are_not_ready_any_more(jobs, caplog):
-    """The server refuses a status with more ready than active pods."""
+    """The server rejects a status with more ready than active pods."""
     await jobs.client.create(JOBS, job(completions=10, parallelism=4))
     await jobs.settle()
     await jobs.ready()

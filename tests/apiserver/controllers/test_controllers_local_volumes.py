@@ -1,4 +1,4 @@
-"""The provisioner of volumes in local folders: when it creates a folder, and when it removes one."""
+"""The provisioner of volumes in local directories: when it creates a directory, and when it removes one."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def volumes(world, tmp_path: Path):
         "persistentvolumeclaim-protection-controller",
         "persistentvolume-protection-controller",
     )
-    others = {"local-volume-controller": partial(LocalVolumeController, folder=tmp_path / "volumes")}
+    others = {"local-volume-controller": partial(LocalVolumeController, directory=tmp_path / "volumes")}
     await world.run(*names, others=others)
     await world.settle()
     return world
@@ -46,11 +46,11 @@ async def volumes(world, tmp_path: Path):
 
 async def wait_for_no_volumes(volumes) -> None:
     async with asyncio.timeout(WAIT_S):
-        while await volumes.all("persistentvolumes", None):  # folders are removed in a thread
+        while await volumes.all("persistentvolumes", None):  # directories are removed in a thread
             await volumes.settle()
 
 
-async def test_a_folder_exists_from_node_selection_until_the_claim_is_gone(volumes, tmp_path):
+async def test_a_directory_exists_from_node_selection_until_the_claim_is_gone(volumes, tmp_path):
     await volumes.client.create("persistentvolumeclaims", claim("data"))
     await volumes.settle()
     assert (await volumes.one("persistentvolumeclaims", "data"))["status"] == {"phase": "Pending"}
@@ -64,13 +64,13 @@ async def test_a_folder_exists_from_node_selection_until_the_claim_is_gone(volum
     assert (condition["type"], condition["status"], condition["reason"]) == ("Unused", "False", "PodUsingPVC")
     assert bound["status"] == {"phase": "Bound", "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}}
     volume = await volumes.one("persistentvolumes", bound["spec"]["volumeName"], None)
-    folder = Path(volume["spec"]["hostPath"]["path"])
-    assert (volume["status"]["phase"], folder.parent) == ("Bound", tmp_path / "volumes")
-    (folder / "orders").write_text("three apples")
+    directory = Path(volume["spec"]["hostPath"]["path"])
+    assert (volume["status"]["phase"], directory.parent) == ("Bound", tmp_path / "volumes")
+    (directory / "orders").write_text("three apples")
 
     await volumes.client.delete("persistentvolumeclaims", "data", "default")
     await volumes.settle()
-    assert (folder / "orders").exists(), "removed although a pod uses the claim"
+    assert (directory / "orders").exists(), "removed although a pod uses the claim"
     await volumes.client.delete("pods", "user", "default", grace_period_s=0)
     await wait_for_no_volumes(volumes)
     assert list((tmp_path / "volumes").iterdir()) == []
@@ -129,7 +129,7 @@ async def test_storage_classes_can_bind_immediately_and_retain_data(volumes, tmp
     assert len(list((tmp_path / "volumes").iterdir())) == 1
 
 
-async def test_folders_of_others_are_never_removed(volumes, tmp_path):
+async def test_directories_of_others_are_never_removed(volumes, tmp_path):
     """A user can create a volume that names any path and claims to come from this provisioner."""
     other = tmp_path / "home"
     other.mkdir()
@@ -150,22 +150,22 @@ async def test_claims_of_other_storage_classes_are_ignored(volumes):
     assert await volumes.all("persistentvolumes", None) == []
 
 
-async def test_a_folder_that_cannot_be_created_is_reported(volumes, tmp_path):
-    (tmp_path / "volumes").write_text("not a folder")
+async def test_a_directory_that_cannot_be_created_is_reported(volumes, tmp_path):
+    (tmp_path / "volumes").write_text("not a directory")
     await volumes.client.create("persistentvolumeclaims", claim("data", "n"))
     await volumes.settle()
     (text,) = {message for reason, message in await volumes.events() if reason == "ProvisioningFailed"}
     assert text.startswith('failed to provision volume with StorageClass "standard": ')
 
 
-async def test_a_machine_that_has_joined_gets_a_folder_of_its_own(volumes, tmp_path):
+async def test_a_machine_that_has_joined_gets_a_directory_of_its_own(volumes, tmp_path):
     await volumes.client.create("nodes", {"metadata": {"name": "n1", "labels": {"kubernetes.io/hostname": "host-1"}}})
     await volumes.settle()
     await volumes.client.create("persistentvolumeclaims", claim("data", node="n1"))
     await volumes.settle()
     (volume,) = await volumes.all("persistentvolumes", None)
-    folder = f"/var/lib/kvcluster/volumes/{volume['metadata']['name']}"
-    assert volume["spec"]["hostPath"] == {"path": folder, "type": "DirectoryOrCreate"}
+    directory = f"/var/lib/kvcluster/volumes/{volume['metadata']['name']}"
+    assert volume["spec"]["hostPath"] == {"path": directory, "type": "DirectoryOrCreate"}
     (term,) = volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]
     assert term["matchExpressions"][0]["values"] == ["host-1"]
     await volumes.client.delete("persistentvolumeclaims", "data", "default")

@@ -176,7 +176,7 @@ async def test_a_quota_counts_the_pods_of_its_scope(world, scope, inside, outsid
     assert "exceeded quota: q" in await rejection(world, "pods", pod("inside", **inside))
 
 
-async def test_a_change_that_moves_an_object_into_the_scope_of_a_full_quota_is_refused(world):
+async def test_a_change_that_moves_an_object_into_the_scope_of_a_full_quota_is_rejected(world):
     await world.run("resourcequota-controller")
     await add_quota(world, {"pods": "0"}, scopes=["Terminating"])
     await add_quota(world, {"requests.cpu": "1"}, "other")

@@ -186,7 +186,7 @@ async def test_the_claim_for_extended_resources_ends_with_its_pod(world):
 
 
 class EndingTransport(PassingTransport):
-    """Loses the answer to a write and refuses all later ones, as if the server ended there."""
+    """Loses the answer to a write and rejects all later ones, as if the server ended there."""
 
     def __init__(self, transport: Transport, writes: int) -> None:
         super().__init__(transport)
@@ -196,10 +196,10 @@ class EndingTransport(PassingTransport):
         if method == "GET":
             return await super().request(method, path, **request)
         self._left -= 1
-        answer = await super().request(method, path, **request) if self._left >= 0 else None
-        if self._left <= 0 or answer is None:
+        response = await super().request(method, path, **request) if self._left >= 0 else None
+        if self._left <= 0 or response is None:
             raise ServerUnreachableError("the connection was lost")
-        return answer
+        return response
 
 
 @pytest.mark.parametrize("writes", range(1, 7))

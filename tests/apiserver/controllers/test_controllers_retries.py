@@ -14,15 +14,15 @@ TEMPLATE = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": CONTA
 
 
 class ConflictsOnce(PassingTransport):
-    """Refuses the first deletion of each object, as if somebody had just changed it."""
+    """Rejects the first deletion of each object, as if somebody had just changed it."""
 
     def __init__(self, transport: Any) -> None:
         super().__init__(transport)
-        self.refused: set[str] = set()
+        self.rejected: set[str] = set()
 
     async def request(self, method: str, path: str, **more: Any) -> Answer:
-        if method == "DELETE" and path not in self.refused:
-            self.refused.add(path)
+        if method == "DELETE" and path not in self.rejected:
+            self.rejected.add(path)
             raise conflict("", "objects", path.rpartition("/")[2])
         return await super().request(method, path, **more)
 
@@ -57,8 +57,8 @@ async def test_an_ephemeral_volume_gets_a_claim_whose_name_was_in_use(world):
     assert claim["metadata"]["ownerReferences"][0]["name"] == "p"
 
 
-async def test_repeated_refusals_are_one_event_with_a_count(world):
-    """Each attempt would have another generated name, which is not chosen yet when the pod is refused."""
+async def test_repeated_rejections_are_one_event_with_a_count(world):
+    """Each attempt would have another generated name, which is not chosen yet when the pod is rejected."""
     await world.run("replicaset-controller")
     template = {**TEMPLATE, "spec": {**TEMPLATE["spec"], "serviceAccountName": "absent"}}
     spec = {"replicas": 1, "selector": {"matchLabels": {"app": "web"}}, "template": template}

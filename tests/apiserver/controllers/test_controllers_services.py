@@ -302,8 +302,8 @@ async def test_a_deleted_slice_is_created_again(world):
     assert [endpoint["addresses"] for s in await slices(world) for endpoint in s["endpoints"]] == [["10.128.0.2"]]
 
 
-async def test_refused_objects_are_created_later(api, client, run, eventually):
-    """Such as by a quota. Only a namespace that is being deleted refuses them for ever."""
+async def test_rejected_objects_are_created_later(api, client, run, eventually):
+    """Such as by a quota. Only a namespace that is being deleted rejects them for ever."""
     run(
         "endpointslice-controller", "endpoints-controller", "serviceaccount-controller",
         "root-ca-certificate-publisher-controller",

@@ -107,8 +107,8 @@ async def test_released_volumes_are_deleted_only_below_tmp(binder, path: str, ph
     await binder.client.delete("persistentvolumeclaims", "a", "default")
     await binder.settle()
     assert [each["status"]["phase"] for each in await binder.all("persistentvolumes", None)] == phases
-    refused = ("VolumeFailedDelete", f"host_path deleter only supports /tmp/.+ but received provided {path}")
-    assert (refused in await binder.events()) == bool(phases)
+    rejected = ("VolumeFailedDelete", f"host_path deleter only supports /tmp/.+ but received provided {path}")
+    assert (rejected in await binder.events()) == bool(phases)
 
 
 @pytest.mark.parametrize(

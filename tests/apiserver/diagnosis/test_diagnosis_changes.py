@@ -36,7 +36,7 @@ async def test_the_last_minutes_are_known_to_those_who_come_late(kube: LocalClus
     await kube.aio.wait("pod/stays", "Ready")
     await kube.aio.delete("pod/goes")
     async with kube.client() as client, Changes(client, RESOURCES) as changes:
-        assert list(changes.refused) == ["Unknown"]
+        assert list(changes.rejected) == ["Unknown"]
         assert [each["metadata"]["name"] for each in changes.present["Pod"]] == ["stays"]
         assert ends(changes.past, "goes")[0] == (False, True)
         assert ends(changes.past, "goes")[-1] == (True, False)

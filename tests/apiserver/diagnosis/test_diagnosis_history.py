@@ -24,7 +24,7 @@ async def cluster() -> AsyncIterator[AsyncLocalCluster]:
     async with AsyncLocalCluster(nodes=1) as started:
         _ = started.traffic  # starts the journal of requests
         await started.wait_ready()
-        await started.mark_first()
+        await started.set_baseline()
         yield started
 
 
@@ -165,8 +165,8 @@ async def test_a_server_in_its_own_process_knows_the_authors_too(tmp_path: Path)
         client = cluster.client()
         await client.create("configmaps", config_map(), field_manager="kubectl-create")
         await client.delete("configmaps", "settings", "default")
-        answer = await client.raw("/kvcluster/history", query={"object": "cm/settings"})
-        assert [(change["action"], change["by"]) for change in answer["changes"]] == [
+        response = await client.raw("/kvcluster/history", query={"object": "cm/settings"})
+        assert [(change["action"], change["by"]) for change in response["changes"]] == [
             ("created", "kubectl"), ("deleted", "kvcluster-apiserver"),
         ]  # fmt: skip
 

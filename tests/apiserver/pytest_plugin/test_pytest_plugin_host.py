@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs import RUN_PYTEST
+from tests.processes import RUN_PYTEST
 
 ROOT = Path(__file__).resolve().parents[3]
 MAX_GROWTH_BYTES = 10_000

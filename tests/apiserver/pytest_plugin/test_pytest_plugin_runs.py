@@ -33,13 +33,13 @@ def create_as_another_client(kube):
 """
 
 
-def run_pytest(folder: Path, suite: str, *options: str) -> str:
+def run_pytest(directory: Path, suite: str, *options: str) -> str:
     """Runs pytest with this module of tests, and returns its report and its exit code."""
-    (folder / "test_suite.py").write_text(PRELUDE + suite)
-    (folder / "pytest.ini").write_text(SETTINGS)
+    (directory / "test_suite.py").write_text(PRELUDE + suite)
+    (directory / "pytest.ini").write_text(SETTINGS)
     sys.modules.pop("test_suite", None)  # that of an earlier run
     with redirect_stdout(io.StringIO()) as report, redirect_stderr(report):
-        code = pytest.main([str(folder), *options])
+        code = pytest.main([str(directory), *options])
     return f"{report.getvalue()}\nexit code {code:d}"
 
 

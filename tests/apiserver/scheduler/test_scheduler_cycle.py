@@ -54,7 +54,7 @@ def test_the_message_counts_nodes_by_reason_like_kube_scheduler():
         "0/3 nodes are available: 1 Insufficient cpu, 1 node(s) had untolerated taint(s), 1 node(s) were unschedulable. "
         "no new claims to deallocate, preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
     )
-    assert decision.refused_by == ("NodeUnschedulable", "TaintToleration", "NodeResourcesFit")
+    assert decision.rejected_by == ("NodeUnschedulable", "TaintToleration", "NodeResourcesFit")
 
 
 def test_without_nodes_the_message_says_so():
@@ -131,7 +131,7 @@ def test_a_plugin_names_the_events_after_which_to_retry():
     profile = with_plugin(RejectsAll())
     decision = schedule(profile, make_pod(), make_cache("a"))
     assert decision.reason.startswith("0/1 nodes are available: 1 node(s) were rejected.")
-    assert profile.events_of(decision.refused_by) == ["Node/Update"]
+    assert profile.events_of(decision.rejected_by) == ["Node/Update"]
 
 
 @pytest.mark.parametrize(

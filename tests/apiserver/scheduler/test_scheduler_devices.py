@@ -131,7 +131,7 @@ async def test_pods_share_a_claim(api, client, run, eventually):
     assert len(api.one("resourceclaims", "one")["status"]["reservedFor"]) == 3
 
 
-async def test_devices_are_free_again_if_the_api_server_refuses_the_binding(api, client, run, eventually):
+async def test_devices_are_free_again_if_the_api_server_rejects_the_binding(api, client, run, eventually):
     await add_class(client)
     await add_gpus(client, "a", "gpu-0")
     for name in ("one", "other"):

@@ -110,7 +110,7 @@ def test_the_reason_names_every_insufficient_resource():
     status = NodeResourcesFit().filter(
         {}, make_pod(requests={"cpu": "300m", "memory": "2Gi", "nvidia.com/gpu": "1"}), node
     )
-    assert status.refused
+    assert status.rejected
     assert status.reason.split("\n") == [
         "Too many pods",
         "Insufficient cpu",
@@ -198,7 +198,7 @@ def test_a_pod_fits_only_on_nodes_with_the_features_that_it_needs():
 
 def test_a_pod_fits_only_on_the_node_that_it_names():
     assert NodeName().filter({}, make_pod(nodeName="a"), make_node("a")).ok
-    assert NodeName().filter({}, make_pod(nodeName="a"), make_node("b")).refused
+    assert NodeName().filter({}, make_pod(nodeName="a"), make_node("b")).rejected
 
 
 def _required(*requirements: dict[str, Any]) -> dict[str, Any]:
@@ -232,14 +232,14 @@ def test_many_affinity_terms_are_compared_again_only_if_the_labels_of_a_node_cha
     with_pod.add_pod(make_pod("other"))
     with CountedCalls("apiserver") as calls:
         for each in (node, with_pod, make_node("b")):
-            assert NodeAffinity().filter(state, incoming, each).refused
+            assert NodeAffinity().filter(state, incoming, each).rejected
         assert NodeAffinity().filter(state, incoming, make_node("a", {"k29": ""})).ok
     assert calls.names.count("node_matches") == 3
 
 
 def test_node_selectors_filter_and_preferred_affinity_scores():
     near, far = make_node("near", {"zone": "a"}), make_node("far", {"zone": "b"})
-    assert NodeAffinity().filter({}, make_pod(nodeSelector={"zone": "a"}), far).refused
+    assert NodeAffinity().filter({}, make_pod(nodeSelector={"zone": "a"}), far).rejected
     preferred = [
         {"weight": 10, "preference": {"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a"]}]}}
     ]
@@ -261,7 +261,7 @@ def test_host_ports_conflict_only_on_the_same_address():
     plugin = NodePorts()
     assert plugin.filter({}, _with_port("p", 8081), node).ok
     assert plugin.filter({}, _with_port("p", 8080, "10.0.0.2"), node).ok
-    assert plugin.filter({}, _with_port("p", 8080), node).refused
+    assert plugin.filter({}, _with_port("p", 8080), node).rejected
 
 
 def test_sidecars_keep_their_host_ports_and_other_init_containers_do_not():
@@ -270,7 +270,7 @@ def test_sidecars_keep_their_host_ports_and_other_init_containers_do_not():
     node.add_pod(make_pod("done", initContainers=[{"name": "i", "ports": ports}]))
     assert NodePorts().filter({}, _with_port("p", 8080), node).ok
     node.add_pod(make_pod("held", initContainers=[{"name": "i", "ports": ports, "restartPolicy": "Always"}]))
-    assert NodePorts().filter({}, _with_port("p", 8080), node).refused
+    assert NodePorts().filter({}, _with_port("p", 8080), node).rejected
 
 
 def _spread(when: str) -> dict[str, Any]:

@@ -111,8 +111,8 @@ def test_room_for_a_nominated_pod_is_kept_from_less_important_pods():
     assert decider.decide(HIGH).node_name == "b"
     assert decider.decide(pod("low")).node_name == "a"
     cache.assume(pod("low"), "a")
-    refused = decider.decide(pod("lower"))
-    assert refused.reason.startswith("0/2 nodes are available: 2 Insufficient cpu.")
+    rejected = decider.decide(pod("lower"))
+    assert rejected.reason.startswith("0/2 nodes are available: 2 Insufficient cpu.")
     assert decider.decide(pod("higher", priority=101)).node_name == "b"
 
 

@@ -208,12 +208,12 @@ def test_the_watch_overrides_an_assumed_node():
     assert cache.node_of(key("p")) == "n1"
 
 
-def park_all(queue: SchedulingQueue, *helped_by: str) -> list[str]:
+def park_all(queue: SchedulingQueue, *queueing_hints: str) -> list[str]:
     """Pops and parks every pod that is ready, as one of equal pods. Returns their names."""
     failed = []
     while (queued := queue.pop()) is not None:
         failed.append(queued.info.key.name)
-        queue.park(queued, helped_by, alike="equal")
+        queue.park(queued, queueing_hints, alike="equal")
     return failed
 
 
@@ -245,7 +245,7 @@ def test_an_error_of_one_pod_does_not_stop_equal_ones():
     queue.on_event("Node/Add")
     tried = queue.pop()
     assert tried is not None and tried.info.key.name == "a"
-    queue.park(tried, ("*",))  # it has a node, but the server refuses the binding
+    queue.park(tried, ("*",))  # it has a node, but the server rejects the binding
     assert pop_all(queue) == ["b"]
 
 

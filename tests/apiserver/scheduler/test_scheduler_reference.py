@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 from apiserver.scheduler import PodInfo
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.cycle import Decider
+from apiserver.scheduler.node_to_status import Nomination
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.pod_info import key_of
 from apiserver.scheduler.profile import Profile
-from apiserver.scheduler.refusals import Nomination
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE, decide, preempt
 
 Object = dict[str, Any]

@@ -19,7 +19,7 @@ ZONE = "topology.kubernetes.io/zone"
 NOT_HELPFUL = (
     "no new claims to deallocate, preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
 )
-NOT_TRIED = "not found"  # kube-scheduler says this if a pod is refused before its devices are looked at
+NOT_TRIED = "not found"  # kube-scheduler says this if a pod is rejected before its devices are looked at
 NO_VICTIMS = (
     "no new claims to deallocate, preemption: 0/2 nodes are available: 2 No preemption victims found for incoming pod."
 )

@@ -1,4 +1,4 @@
-"""The API server needs none of its clients: it runs from a copy of the code without their folders."""
+"""The API server needs none of its clients: it runs from a copy of the code without their directories."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_the_server_stores_and_returns_an_object_without_the_code_of_its_clients
         path = tmp_path / "apiserver" / name
         path.unlink() if path.is_file() else shutil.rmtree(path)
     (tmp_path / "program.py").write_text(PROGRAM)
-    environment = {"PYTHONPATH": str(APISERVER.parent)}  # after the folder of the program
+    environment = {"PYTHONPATH": str(APISERVER.parent)}  # after the directory of the program
     run = subprocess.run(
         [sys.executable, tmp_path / "program.py"], env=environment, capture_output=True, text=True, check=False
     )

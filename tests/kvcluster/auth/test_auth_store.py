@@ -184,7 +184,7 @@ def test_a_snapshot_contains_everything_except_tokens(auth: AuthStore) -> None:
     copy.check_range(identity_of_alice(copy), b"a", b"b")
 
 
-def test_request_of_an_administrator_from_before_a_new_password_is_refused(auth: AuthStore) -> None:
+def test_request_of_an_administrator_from_before_a_new_password_is_rejected(auth: AuthStore) -> None:
     """A member without connection may have accepted the old password, and pass the request on when it is connected again."""
     late = Identity(ROOT, auth.revision)
     auth.add_role("other")

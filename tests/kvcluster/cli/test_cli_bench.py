@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from kvcluster import AsyncCluster
+from kvcluster.bench import Plan
+from kvcluster.bench.plan import CHOICES
 from kvcluster.cli.bench import WORKLOADS
-from kvcluster.load import Plan
-from kvcluster.load.plan import CHOICES
 from tests.kvcluster.cli.conftest import Output, RunInvalid
 from tests.waiting import WAIT_S
 
@@ -84,7 +84,7 @@ async def test_fail_if_gives_exit_code_1(url: str):
     [
         (("put", "--conns", "0"), "conns must be at least 1, not 0"),
         (("put", "--fail-if", "speed > 3"), "unknown figure 'speed'"),
-        (("put", "--json", "/no/such/folder/r.json"), "the folder /no/such/folder does not exist"),
+        (("put", "--json", "/no/such/directory/r.json"), "the directory /no/such/directory does not exist"),
         (("mixed", "--read-ratio", "7"), "read_ratio must be from 0 to 1"),
         (("put", "--endpoints", ","), "endpoints must name at least one server"),
         (("compare", "no.json", "no.json"), "no.json: No such file or directory"),

@@ -19,7 +19,7 @@ import pytest
 from kvcluster import cli
 from kvcluster.cluster import is_alive
 from tests.kvcluster.cli.conftest import Output, RunInvalid
-from tests.programs import run_process
+from tests.processes import run_process
 from tests.waiting import WAIT_S
 
 Command = Callable[..., Output]
@@ -27,7 +27,7 @@ Command = Callable[..., Output]
 
 @pytest.fixture
 def environment(tmp_path: Path) -> dict[str, str]:
-    """Environment variables for processes, with empty folders for their files."""
+    """Environment variables for processes, with empty directories for their files."""
     return {
         "PATH": os.environ["PATH"],
         "HOME": str(tmp_path),
@@ -105,29 +105,29 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
     assert kvcluster("down").code == 1
 
 
-def test_status_says_what_fails_without_a_majority(kvcluster: Command):
+def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
     up = kvcluster("up", "--base-port", "0")
     try:
-        assert up.code == 0 and "majority" not in up.out
+        assert up.code == 0 and "quorum" not in up.out
         assert kvcluster("kill", "m0").code == 0
-        assert "majority" not in kvcluster("status").out, "two of three members are a majority"
+        assert "quorum" not in kvcluster("status").out, "two of three members are a quorum"
         assert kvcluster("kill", "m1").code == 0
         status = kvcluster("status")
         assert status.code == 1
-        assert "no majority: 1 of 3 members answer, 2 are needed\nMeanwhile, writes, leases, locks and" in status.out
+        assert "no quorum: 1 of 3 members answer, 2 are needed\nMeanwhile, writes, leases, locks and" in status.out
     finally:
         assert kvcluster("down").code == 0
 
 
-def test_a_cluster_of_one_member_in_another_state_folder(kvcluster: Command, tmp_path: Path):
-    folder = str(tmp_path / "here")
-    up = kvcluster("up", "--replicas", "1", "--port", "0", "--state-dir", folder, "--json")
+def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, tmp_path: Path):
+    directory = str(tmp_path / "here")
+    up = kvcluster("up", "--replicas", "1", "--port", "0", "--state-dir", directory, "--json")
     try:
         (member,) = json.loads(up.out)
         assert member["is_leader"] and member["alive"]
-        assert kvcluster("status").code == 1, "the cluster uses the default folder"
+        assert kvcluster("status").code == 1, "the cluster uses the default directory"
     finally:
-        assert kvcluster("down", "--state-dir", folder).code == 0
+        assert kvcluster("down", "--state-dir", directory).code == 0
     assert not (tmp_path / "here").exists()
 
 

@@ -14,12 +14,12 @@ from tests.waiting import WAIT_S
 
 PROGRAM = """
 import atexit, sys
-from kvcluster.process.ending import ending_at_once
+from kvcluster.process.fast_exit import fast_exit
 
 class Record:
     def __del__(self): print("freed")
 
-with ending_at_once():
+with fast_exit():
     kept = Record()
     atexit.register(print, "registered")
     print("said", end=" ")

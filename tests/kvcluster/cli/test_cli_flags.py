@@ -13,11 +13,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.cli.config_file import read_config_file
-from kvcluster.cli.flags import FLAGS, IGNORED, REFUSED, canonical, help_text, parse_flags, variable_of
+from kvcluster.cli.flags import FLAGS, IGNORED, REJECTED, canonical, help_text, parse_flags, variable_of
 from kvcluster.cli.logs import JsonFormatter, set_up_logs
 from kvcluster.cli.serving import build_config
 from kvcluster.errors import ConfigError
-from tests.programs import find_bundled
+from tests.processes import find_bundled
 
 
 @pytest.mark.parametrize(
@@ -92,13 +92,13 @@ def test_every_flag_of_etcd_is_known() -> None:
     help_of_3_5 = subprocess.run([etcd, "--help"], capture_output=True, text=True, check=False)
     names = re.findall(r"^ *--([a-z0-9-]+)", help_of_3_5.stdout + help_of_3_5.stderr, re.MULTILINE)
     assert "experimental-enable-v2v3" in names
-    known = {*FLAGS, *IGNORED, *REFUSED, "version", "help"}
+    known = {*FLAGS, *IGNORED, *REJECTED, "version", "help"}
     assert [name for name in (*names, *ADDED_BY_ETCD_3_6) if canonical(name) not in known] == []
 
 
 def test_the_unsupported_flags_are_documented() -> None:
     page = (Path(__file__).parents[3] / "docs" / "limits.md").read_text()
-    assert [name for name in REFUSED if f"`--{name}`" not in page] == []
+    assert [name for name in REJECTED if f"`--{name}`" not in page] == []
 
 
 def test_unsupported_flags_are_accepted_with_a_value_that_disables_them() -> None:
@@ -150,7 +150,7 @@ TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=12)
 """Faster than st.text(), which first takes four seconds to find out which characters can be encoded."""
 
 
-@given(st.lists(st.one_of(TEXTS, st.sampled_from([f"--{name}" for name in (*FLAGS, *IGNORED, *REFUSED)]))))
+@given(st.lists(st.one_of(TEXTS, st.sampled_from([f"--{name}" for name in (*FLAGS, *IGNORED, *REJECTED)]))))
 def test_random_arguments_are_parsed_or_rejected(arguments: list[str]) -> None:
     try:
         flags, _ = parse_flags(arguments, {})
@@ -161,7 +161,7 @@ def test_random_arguments_are_parsed_or_rejected(arguments: list[str]) -> None:
 
 def test_help_lists_every_flag() -> None:
     text = help_text()
-    assert all(f"--{name}" in text for name in (*FLAGS, *IGNORED, *REFUSED))
+    assert all(f"--{name}" in text for name in (*FLAGS, *IGNORED, *REJECTED))
 
 
 # ---- the file ----

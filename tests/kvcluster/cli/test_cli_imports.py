@@ -5,12 +5,12 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.programs import list_modules
+from tests.processes import list_modules
 from tests.waiting import WAIT_S
 
 LARGE_MODULES = {
     "aiohttp", "argparse", "google.protobuf.descriptor_pb2", "google.protobuf.descriptor_pool", "grpc", "hdrh",
-    "kvcluster.cluster", "kvcluster.embedded", "kvcluster.load", "kvcluster.sim", "matplotlib", "multiprocessing",
+    "kvcluster.cluster", "kvcluster.embedded", "kvcluster.bench", "kvcluster.sim", "matplotlib", "multiprocessing",
     "prometheus_client", "random", "rich", "secrets", "shutil", "typer", "yaml",
 }  # fmt: skip
 
@@ -42,7 +42,7 @@ def test_importing_the_package_loads_one_module():
 
 def test_help_loads_neither_the_load_tester_nor_the_server():
     modules = list_modules("import kvcluster.cli.app, sys; print(*sys.modules)")
-    assert not {"kvcluster.load", "kvcluster.server"} & modules
+    assert not {"kvcluster.bench", "kvcluster.server"} & modules
 
 
 def test_names_of_the_package_are_loaded_on_first_use():

@@ -67,8 +67,8 @@ def test_error_with_an_unknown_message_is_classified_by_its_code():
     assert type(error_of(12, "unknown service x")) is errors.UnimplementedError
     assert type(error_of(4, "context deadline exceeded")) is TimeoutError
     assert type(error_of(14, "the server is shutting down")) is UnavailableError
-    refused = error_of(9, "etcdserver: not capable")
-    assert type(refused) is RpcError and refused.code == 9 and str(refused) == "etcdserver: not capable"
+    rejected = error_of(9, "etcdserver: not capable")
+    assert type(rejected) is RpcError and rejected.code == 9 and str(rejected) == "etcdserver: not capable"
     assert type(error_of(8, "grpc: received message larger than max (9 vs. 2)")) is errors.RequestTooLargeError
 
 

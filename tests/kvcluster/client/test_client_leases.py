@@ -122,7 +122,7 @@ async def test_lost_lease_can_be_awaited_instead():
 
 
 @pytest.mark.parametrize(
-    ("error", "reason"), [(errors.ConnectionLostError("refused"), "refused"), (TimeoutError(), "no answer")]
+    ("error", "reason"), [(errors.ConnectionLostError("rejected"), "rejected"), (TimeoutError(), "no answer")]
 )
 async def test_lease_is_lost_if_no_renewal_succeeds_for_its_ttl(error: Exception, reason: str):
     fake = FakeLease(error)

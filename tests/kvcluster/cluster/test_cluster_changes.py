@@ -45,7 +45,7 @@ async def test_partitions_need_the_proxy_of_up_faults(tmp_path: Path):
 
 
 async def test_members_can_be_added_promoted_and_removed(tmp_path: Path):
-    """`second` stands for another program, which knows only the folder. The first one also ends the members added by it."""
+    """`second` stands for another program, which knows only the directory. The first one also ends the members added by it."""
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FAST, faults=True) as cluster:
         second = ProcessCluster.attach(tmp_path)
         assert await second.add_member(learner=True) == "m3"

@@ -14,7 +14,7 @@ from kvcluster import AsyncCluster, WatchBatch, Watcher, connect
 from kvcluster.cluster.snapshots import MAX_FROZEN_BYTES, MEMBER_BYTES
 from kvcluster.errors import ConfigError, NotLeaderError, RequestTimeoutError, StoppedError
 from kvcluster.server import check_hash
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.ports import free_ports
 
 
@@ -66,9 +66,9 @@ async def test_leadership_can_be_moved():
         cluster.member(first).leadership.move(cluster.member(chosen).id, moved.set_result)
         assert await moved is None
         assert await cluster.wait_leader(other_than=first) == chosen
-        refused: asyncio.Future[object] = asyncio.get_running_loop().create_future()
-        cluster.member(first).leadership.move(cluster.member(first).id, refused.set_result)
-        assert isinstance(await refused, NotLeaderError)
+        rejected: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        cluster.member(first).leadership.move(cluster.member(first).id, rejected.set_result)
+        assert isinstance(await rejected, NotLeaderError)
         assert (await cluster.client().put(b"a", b"1")).revision == 2
 
 
@@ -165,7 +165,7 @@ async def test_an_isolated_leader_accepts_no_writes_and_is_replaced():
             await lost
 
 
-async def test_writes_without_a_majority_time_out():
+async def test_writes_without_a_quorum_time_out():
     async with AsyncCluster(members=3, request_timeout_s=0.5) as cluster:
         leader = await cluster.wait_leader()
         for member in range(3):
@@ -267,7 +267,7 @@ async def test_a_stopped_cluster_stays_stopped():
 
 @pytest.mark.pure
 async def test_a_reset_frees_the_old_members():
-    clock = SteerableClock("manual")
+    clock = VirtualClock("manual")
     clock.new_event_loop().close()  # this test needs only the clock's time
     async with AsyncCluster(time=clock) as cluster:
         before = weakref.ref(cluster.member(0))

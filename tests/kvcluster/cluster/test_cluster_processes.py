@@ -21,7 +21,7 @@ from kvcluster.client import Client, Watcher
 from kvcluster.cluster import (
     ClusterError,
     MemberProcess,
-    StateFolder,
+    StateDir,
     cluster_status,
     default_state_dir,
     end_cluster,
@@ -35,7 +35,7 @@ from kvcluster.cluster.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer import ask_membership, read_secret
-from kvcluster.process.private_folder import DRAFT
+from kvcluster.process.private_dir import DRAFT
 from tests.ports import free_ports
 
 PREFIX = b"writes/"
@@ -116,7 +116,7 @@ async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
                 "the watch has missed or repeated events"
             )
 
-        await check_old_identity_is_refused(cluster, killed)
+        await check_old_identity_is_rejected(cluster, killed)
 
 
 async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_path: Path):
@@ -153,8 +153,8 @@ def test_a_process_that_has_ended_stays_ended():
             waiting.result()
 
 
-async def check_old_identity_is_refused(cluster: ProcessCluster, killed: str) -> None:
-    """Starts the killed member again with its old flags. It has lost its vote and log, so the others must refuse it."""
+async def check_old_identity_is_rejected(cluster: ProcessCluster, killed: str) -> None:
+    """Starts the killed member again with its old flags. It has lost its vote and log, so the others must reject it."""
     flags = next(member.flags for member in cluster.members if member.name == killed)
     command = ["-m", "kvcluster", "serve", *(f"--{name}={value}" for name, value in flags.items())]
     member = await asyncio.create_subprocess_exec(sys.executable, *command, stderr=asyncio.subprocess.PIPE)
@@ -222,7 +222,7 @@ async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
         assert await cluster.wait_ended(leader) == 0
 
 
-async def test_members_require_the_secret_in_the_state_folder(tmp_path: Path):
+async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
         assert cluster.peer_secret_file.stat().st_mode & 0o777 == 0o600
         url = urlsplit(cluster.members[0].peer_url)
@@ -250,28 +250,28 @@ async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
 
 
 async def test_status_shows_ended_members(tmp_path: Path):
-    folder = StateFolder(tmp_path / "state")
-    async with ProcessCluster(members=3, base_port=0, state_dir=folder.path) as cluster:
-        rows = await cluster_status(folder)
+    directory = StateDir(tmp_path / "state")
+    async with ProcessCluster(members=3, base_port=0, state_dir=directory.path) as cluster:
+        rows = await cluster_status(directory)
         assert [row.name for row in rows] == ["m0", "m1", "m2"]
         assert all(row.alive and row.id and row.term and row.revision == 1 and not row.error for row in rows)
         follower = next(row.name for row in rows if not row.is_leader)
         await cluster.faults.kill(follower)
-        ended = next(row for row in await cluster_status(folder) if row.name == follower)
+        ended = next(row for row in await cluster_status(directory) if row.name == follower)
         assert (ended.alive, ended.id, ended.error) == (False, 0, "the process has ended")
 
 
 async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
-    folder = tmp_path / "state"
-    async with ProcessCluster(members=1, base_port=0, state_dir=folder) as cluster:
+    directory = tmp_path / "state"
+    async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
         (member,) = cluster.members
-        assert is_alive(member.pid, member.started) and (folder / "m0.log").exists()
+        assert is_alive(member.pid, member.started) and (directory / "m0.log").exists()
     assert not is_alive(member.pid, member.started)
-    assert not folder.exists()
+    assert not directory.exists()
     with pytest.raises(ClusterError, match="no cluster is running"):
-        await cluster_status(StateFolder(folder))
+        await cluster_status(StateDir(directory))
     with pytest.raises(ClusterError, match="no cluster is running"):
-        await end_cluster(StateFolder(folder))
+        await end_cluster(StateDir(directory))
 
 
 @pytest.mark.parametrize("name", ["cluster.json", "links.json", "restored/notes.txt"])
@@ -314,26 +314,26 @@ async def wait_until_ended(pid: int) -> None:
 
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="only Linux can wait for a process that is not a child")
 async def test_killing_the_program_ends_its_members(tmp_path: Path):
-    folder = StateFolder(tmp_path / "state")
+    directory = StateDir(tmp_path / "state")
     program = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", PROGRAM, str(folder.path)), stdout=asyncio.subprocess.PIPE
+        *(sys.executable, "-c", PROGRAM, str(directory.path)), stdout=asyncio.subprocess.PIPE
     )
     assert program.stdout is not None
     assert await program.stdout.readline() == b"started\n"
-    members = folder.members()
+    members = directory.members()
     program.kill()
     await program.wait()
     try:
         await asyncio.gather(*(wait_until_ended(member.pid) for member in members))
     finally:
         if any(is_alive(member.pid, member.started) for member in members):
-            await end_cluster(folder)
+            await end_cluster(directory)
 
 
-async def test_a_second_cluster_in_the_same_folder_is_rejected(tmp_path: Path):
-    folder = tmp_path / "state"
-    async with ProcessCluster(members=1, base_port=0, state_dir=folder) as cluster:
-        second = ProcessCluster(members=1, base_port=0, state_dir=folder)
+async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path):
+    directory = tmp_path / "state"
+    async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
+        second = ProcessCluster(members=1, base_port=0, state_dir=directory)
         with pytest.raises(ClusterError, match=rf"running already \(m0 pid {cluster.members[0].pid}\).*kvcluster down"):
             await second.start()
         await second.stop()
@@ -341,11 +341,11 @@ async def test_a_second_cluster_in_the_same_folder_is_rejected(tmp_path: Path):
 
 
 async def test_a_cluster_can_start_after_one_that_was_killed(tmp_path: Path):
-    folder = tmp_path / "state"
-    first = ProcessCluster(members=1, base_port=0, state_dir=folder)
+    directory = tmp_path / "state"
+    first = ProcessCluster(members=1, base_port=0, state_dir=directory)
     await first.start()
     await first.faults.kill("m0")
-    async with ProcessCluster(members=1, base_port=0, state_dir=folder) as second:
+    async with ProcessCluster(members=1, base_port=0, state_dir=directory) as second:
         assert [row.alive for row in await second.status()] == [True]
 
 
@@ -353,7 +353,7 @@ async def test_a_cluster_can_start_after_one_that_was_killed(tmp_path: Path):
 async def test_a_damaged_state_file_is_reported_and_kept(tmp_path: Path, text: str):
     (tmp_path / "cluster.json").write_text(text)
     with pytest.raises(ClusterError, match=r"cluster\.json"):
-        await cluster_status(StateFolder(tmp_path))
+        await cluster_status(StateDir(tmp_path))
     with pytest.raises(ClusterError, match=r"cluster\.json"):
         await ProcessCluster(members=1, base_port=0, state_dir=tmp_path).start()
     assert (tmp_path / "cluster.json").read_text() == text, "the damaged file was changed"
@@ -400,7 +400,7 @@ def test_invalid_members_and_ports_are_rejected():
         ProcessCluster(members=3, base_port=40_000)
 
 
-def test_the_default_state_folder_follows_xdg_state_home(monkeypatch: pytest.MonkeyPatch):
+def test_the_default_state_directory_follows_xdg_state_home(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("XDG_STATE_HOME", "/somewhere")
     assert default_state_dir() == Path("/somewhere/kvcluster")
     monkeypatch.delenv("XDG_STATE_HOME")
@@ -428,21 +428,21 @@ def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
 
 async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: Path):
     """`start` then tries other ports."""
-    folder = StateFolder(tmp_path)
+    directory = StateDir(tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as other:
         url = f"http://127.0.0.1:{other.getsockname()[1]}"
-        folder.wanted_links_file.write_text(Links({"m0": (url, url)}).to_json())
+        directory.wanted_links_file.write_text(Links({"m0": (url, url)}).to_json())
         proxy = MemberProcess("proxy", 0, "", "", "", str(tmp_path / "proxy.log"))
         proxy = Children().run(proxy, "kvcluster.peer.proxy", str(tmp_path))
         with pytest.raises(PortTaken, match="in use"):
-            await wait_applied(folder, proxy)
+            await wait_applied(directory, proxy)
 
 
-def test_only_one_program_at_a_time_claims_a_state_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_only_one_program_at_a_time_claims_a_state_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Otherwise a program may take the new claim of another one for that of a cluster that has ended."""
 
-    def proxy(folder: StateFolder) -> None:
-        descriptor = os.open(folder.path, os.O_RDONLY)
+    def proxy(directory: StateDir) -> None:
+        descriptor = os.open(directory.path, os.O_RDONLY)
         try:
             with pytest.raises(BlockingIOError):
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -450,13 +450,13 @@ def test_only_one_program_at_a_time_claims_a_state_folder(tmp_path: Path, monkey
             os.close(descriptor)
 
     (tmp_path / "cluster.json").write_text("{}")
-    monkeypatch.setattr(StateFolder, "proxy", proxy)
-    StateFolder(tmp_path).claim()
+    monkeypatch.setattr(StateDir, "proxy", proxy)
+    StateDir(tmp_path).claim()
 
 
-def test_the_files_of_others_stay_in_a_state_folder(tmp_path: Path):
-    folder = StateFolder(tmp_path)
-    folder.claim()
+def test_the_files_of_others_stay_in_a_state_directory(tmp_path: Path):
+    directory = StateDir(tmp_path)
+    directory.claim()
     for name in (
         "m0.log",
         "m12.log",
@@ -467,5 +467,5 @@ def test_the_files_of_others_stay_in_a_state_folder(tmp_path: Path):
         "package.json.new",
     ):
         (tmp_path / name).touch()
-    folder.clear()
+    directory.clear()
     assert sorted(os.listdir(tmp_path)) == ["notes.log", "package.json.new"]

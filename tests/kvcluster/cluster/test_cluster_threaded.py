@@ -15,7 +15,7 @@ from typer.main import get_command
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
 from kvcluster.cli.app import app
 from kvcluster.client.sync import connect as connect_blocking
-from kvcluster.cluster.in_loop import LocalFaults
+from kvcluster.cluster.aio import LocalFaults
 from kvcluster.cluster.processes import ProcessFaults
 from kvcluster.errors import CompactedError, ConfigError, LeaseNotFoundError, NoSpaceError
 from kvcluster.process.loop_thread import LoopThread
@@ -100,7 +100,7 @@ def _use_after_fork(etcd: Cluster, errors: multiprocessing.SimpleQueue[str]) -> 
     etcd.stop()  # must not stop the parent's cluster
 
 
-def test_a_stopped_thread_refuses_calls_without_warnings(recwarn: pytest.WarningsRecorder):
+def test_a_stopped_thread_rejects_calls_without_warnings(recwarn: pytest.WarningsRecorder):
     thread = LoopThread("the thread")
     thread.run(int)
     thread.stop()

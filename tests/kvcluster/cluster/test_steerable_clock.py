@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import weakref
 
-from kvcluster.timing.steerable_clock import MIN_PURGE, SteerableClock
+from kvcluster.timing.virtual_clock import MIN_PURGE, VirtualClock
 
 
 def test_a_timer_that_is_cancelled_when_it_is_due_does_not_run():
-    clock = SteerableClock("manual")
+    clock = VirtualClock("manual")
     ran: list[str] = []
 
     async def main() -> None:
@@ -25,7 +25,7 @@ def test_a_timer_that_is_cancelled_when_it_is_due_does_not_run():
 
 def test_cancelled_timers_keep_no_memory():
     """Each reset of a cluster cancels timers, whose callbacks refer to the whole former scheduler."""
-    clock = SteerableClock("manual")
+    clock = VirtualClock("manual")
     clock.call_later(1, print)
     for _ in range(10 * MIN_PURGE):
         argument = asyncio.Event()
@@ -37,7 +37,7 @@ def test_cancelled_timers_keep_no_memory():
 
 
 def test_routine_runs_at_its_own_time_on_the_way_to_skipped_work():
-    clock = SteerableClock("auto")
+    clock = VirtualClock("auto")
     times_s: list[float] = []
 
     async def main() -> None:

@@ -141,8 +141,8 @@ async def main() -> int:
     parser.add_argument("--first-seed", type=int, default=1)
     parser.add_argument("--transport", choices=("native", "grpcio"), default="native")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        async with serving("etcd", Path(folder)) as etcd, serving(arguments.transport, Path(folder)) as ours:
+    with tempfile.TemporaryDirectory() as directory:
+        async with serving("etcd", Path(directory)) as etcd, serving(arguments.transport, Path(directory)) as ours:
             comparison = Comparison(await connect(etcd), await connect(ours))
             seed = arguments.seed or arguments.first_seed
             try:

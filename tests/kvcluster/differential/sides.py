@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.wire import ClientConnection, Outcome
-from tests.programs import etcd_command
+from tests.processes import etcd_command
 from tests.waiting import WAIT_S
 
 
@@ -81,9 +81,9 @@ async def connect(port: int) -> Connection:
 
 
 @contextlib.asynccontextmanager
-async def serving(kind: str, folder: Path) -> AsyncIterator[int]:
+async def serving(kind: str, directory: Path) -> AsyncIterator[int]:
     """Runs a server and returns its client port. kind: "etcd", or the transport of our server: "native" or "grpcio"."""
-    command, url = etcd_command(folder / "etcd", "--bcrypt-cost", "4")
+    command, url = etcd_command(directory / "etcd", "--bcrypt-cost", "4")
     if kind == "etcd":
         command.append("--unsafe-no-fsync")
     else:  # the same flags without --data-dir

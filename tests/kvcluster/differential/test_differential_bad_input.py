@@ -10,7 +10,7 @@ import pytest
 
 from kvcluster import pb
 from tests.kvcluster.differential.sides import Connection, connect, serving
-from tests.programs import find_program
+from tests.processes import find_program
 
 pytestmark = pytest.mark.skipif(find_program("etcd") is None, reason="etcd is not installed")
 

@@ -13,7 +13,7 @@ import pytest
 
 from tests.kvcluster.differential.run import LENGTH, Comparison
 from tests.kvcluster.differential.sides import connect, serving
-from tests.programs import find_program
+from tests.processes import find_program
 
 FIRST_SEED = int(os.environ.get("DIFFERENTIAL_SEED", "1"))
 

@@ -20,7 +20,7 @@ import pytest
 
 from kvcluster import ProcessCluster
 from tests.kvcluster.etcdctl.sides import environment
-from tests.programs import find_bundled, run_process
+from tests.processes import find_bundled, run_process
 from tests.waiting import WAIT_S
 
 _numbers = itertools.count()
@@ -90,8 +90,8 @@ def processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[in
 
     def start(members: int) -> ProcessCluster:
         if members not in running:
-            folder = tmp_path_factory.mktemp(f"members-{members}") / "state"
-            cluster = running[members] = ProcessCluster(members=members, base_port=0, state_dir=folder)
+            directory = tmp_path_factory.mktemp(f"members-{members}") / "state"
+            cluster = running[members] = ProcessCluster(members=members, base_port=0, state_dir=directory)
             asyncio.run(cluster.start())
         return running[members]
 

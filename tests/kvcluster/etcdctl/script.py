@@ -14,7 +14,7 @@ Variables:
     {rev} {rev+2}                  the store's revision at the start of the script, and after two writes
     {urls} {url0}                  the client URLs of all members, and of the first one
     {m0}                           the id of the first member, which is the leader
-    {tmp}                          a temporary folder
+    {tmp}                          a temporary directory
 
 All scripts of a file run on the same two servers, a real etcd and ours, unless they have the option `fresh`. When a script
 starts, both stores are empty and have the same revision. Scripts with the option `old` also run with etcdctl 3.4. If an `xfail`
@@ -152,15 +152,15 @@ INITIAL_CLUSTER = re.compile(r'(ETCD_INITIAL_CLUSTER=")([^"]*)')
 class Normalizer:
     """Removes allowed differences from the output of one server. Remembers the names of its ids."""
 
-    def __init__(self, addresses: Sequence[str], folder: Path) -> None:
+    def __init__(self, addresses: Sequence[str], directory: Path) -> None:
         """addresses: host:port of all listeners of the server, in order."""
         self._addresses = addresses
-        self._folder = str(folder)
+        self._directory = str(directory)
         self._ids: dict[int, str] = {}
 
     def normalize(self, text: str) -> str:
         """Returns the text without the allowed differences."""
-        text = text.replace(self._folder, "{tmp}")
+        text = text.replace(self._directory, "{tmp}")
         for number, address in enumerate(self._addresses):
             text = text.replace(address, f"<address {number}>")
         lines = [re.sub(r" {2,}", " ", line.rstrip()) for line in text.splitlines() if not re.fullmatch(r"[+-]+", line)]

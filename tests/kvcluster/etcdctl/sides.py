@@ -19,7 +19,7 @@ from kvcluster import connect
 from kvcluster.member import member_id
 from tests.kvcluster.etcdctl.script import Normalizer, Script, Step, fill, first_id, readable
 from tests.ports import free_ports
-from tests.programs import find_bundled, run_process
+from tests.processes import find_bundled, run_process
 from tests.waiting import WAIT_S
 
 KINDS = ("etcd", "ours")
@@ -35,12 +35,12 @@ class Side(NamedTuple):
 
 
 @contextlib.contextmanager
-def serving(kind: str, members: int, folder: Path) -> Iterator[Side]:
+def serving(kind: str, members: int, directory: Path) -> Iterator[Side]:
     """Runs a cluster. kind: "etcd" or "ours". It may have no leader yet: see `wait_ready`."""
     ports = free_ports(2 * members)
     clients, peers = ports[:members], sorted(ports[members:], key=_member_id)
     cluster = ",".join(f"m{number}=http://127.0.0.1:{port}" for number, port in enumerate(peers))
-    logs = [folder / f"{kind}-{number}.log" for number in range(members)]
+    logs = [directory / f"{kind}-{number}.log" for number in range(members)]
     with contextlib.ExitStack() as stack:
         for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
             client_url, peer_url = f"http://127.0.0.1:{client}", f"http://127.0.0.1:{peer}"
@@ -48,9 +48,9 @@ def serving(kind: str, members: int, folder: Path) -> Iterator[Side]:
                 "--name", f"m{number}", "--initial-cluster", cluster,
                 "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
                 "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
-                "--strict-reconfig-check=false",  # with it, etcd refuses changes of members for 5 s after the start
+                "--strict-reconfig-check=false",  # with it, etcd rejects changes of members for 5 s after the start
             ]  # fmt: skip
-            command = [*_program(kind, folder / f"{kind}-{number}"), *flags]
+            command = [*_program(kind, directory / f"{kind}-{number}"), *flags]
             log = stack.enter_context(logs[number].open("wb"))
             stack.enter_context(run_process(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL))
         addresses = [f"127.0.0.1:{port}" for port in (*clients, *peers)]
@@ -91,12 +91,12 @@ def environment() -> dict[str, str]:
 class Player:
     """Runs the steps of a script on one side. values: the variables."""
 
-    def __init__(self, binary: str, side: Side, folder: Path) -> None:
+    def __init__(self, binary: str, side: Side, directory: Path) -> None:
         self._binary = binary
         self.urls = side.urls
         self._side = side
-        self._normalizer = Normalizer(side.addresses, folder)
-        self.values: dict[str, str | int] = {"urls": ",".join(side.urls), "tmp": str(folder)}
+        self._normalizer = Normalizer(side.addresses, directory)
+        self.values: dict[str, str | int] = {"urls": ",".join(side.urls), "tmp": str(directory)}
         for number, url in enumerate(side.urls):
             self.values[f"url{number}"] = url
 

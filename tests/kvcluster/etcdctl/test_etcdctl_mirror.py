@@ -12,7 +12,7 @@ import pytest
 
 from tests.kvcluster.etcdctl.conftest import find_etcdctls
 from tests.kvcluster.etcdctl.sides import Side, environment, serving, wait_ready
-from tests.programs import run_process
+from tests.processes import run_process
 from tests.waiting import WAIT_S
 
 BINARIES = find_etcdctls()

@@ -17,13 +17,13 @@ from tests.kvcluster.etcdctl.conftest import find_etcdctls
 from tests.kvcluster.etcdctl.script import Normalizer, Script, parse
 from tests.kvcluster.etcdctl.sides import KINDS, Player, Side, run_script, serving, wait_ready
 
-FOLDER = Path(__file__).parent / "scripts"
+DIR = Path(__file__).parent / "scripts"
 BINARIES = find_etcdctls()
 
 
 def cases() -> Iterator[object]:
     """Returns the parameters (script, label of the etcdctl) of the test."""
-    for file in sorted(FOLDER.glob("*.txt")):
+    for file in sorted(DIR.glob("*.txt")):
         for script in parse(file.read_text()):
             for label in BINARIES if script.old else ["bundled"]:
                 marks = [pytest.mark.xfail(reason=script.xfail, strict=True)] if script.xfail else []
@@ -33,10 +33,10 @@ def cases() -> Iterator[object]:
 
 
 @contextlib.contextmanager
-def both_sides(members: int, folder: Path) -> Iterator[list[Side]]:
+def both_sides(members: int, directory: Path) -> Iterator[list[Side]]:
     """Runs a real etcd and our server, each with so many members."""
     with contextlib.ExitStack() as stack:
-        sides = [stack.enter_context(serving(kind, members, folder)) for kind in KINDS]
+        sides = [stack.enter_context(serving(kind, members, directory)) for kind in KINDS]
         for side in sides:
             wait_ready(BINARIES["bundled"], side)
         yield sides
@@ -64,9 +64,9 @@ def test_output_and_exit_codes_equal_those_of_etcd(
         sides = stack.enter_context(both_sides(script.members, tmp_path)) if script.fresh else shared()
         players = []
         for side in sides:
-            folder = tmp_path / f"{side.kind}-files"
-            folder.mkdir()
-            players.append(Player(BINARIES[label], side, folder))
+            directory = tmp_path / f"{side.kind}-files"
+            directory.mkdir()
+            players.append(Player(BINARIES[label], side, directory))
         etcd, ours = asyncio.run(run_script(script, players))
     assert ours == etcd
 

@@ -23,7 +23,7 @@ from kvcluster.errors import CorruptSnapshotError, PermissionDeniedError
 from kvcluster.server import Server, check_hash, restore_snapshot
 from tests.kvcluster.etcdctl.sides import serving
 from tests.ports import free_ports
-from tests.programs import find_bundled, find_program, run_process
+from tests.processes import find_bundled, find_program, run_process
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.skipif(find_program("etcd") is None, reason="etcd is not installed")

@@ -8,10 +8,10 @@ from random import Random
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.disk import DiskStorage
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage, ops
 from kvcluster.raft import MemoryStorage, Ready
 from kvcluster.sim.disk import Disk
+from kvcluster.wal import DiskStorage
 
 MAX_ROUNDS = 1000
 

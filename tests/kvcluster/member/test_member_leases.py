@@ -203,8 +203,8 @@ def test_a_leader_that_has_not_applied_a_grant_waits_with_its_answer(three: Netw
     assert not renewed and not looked
     three.hosts[leader.id].is_syncing = False
     three.pump()
-    assert [answer.ttl_s for answer in renewed] == [50, 50]
-    assert [answer.keys for answer in looked] == [(b"k",)] * 2
+    assert [response.ttl_s for response in renewed] == [50, 50]
+    assert [response.keys for response in looked] == [(b"k",)] * 2
 
 
 def test_a_leader_that_has_not_applied_a_revocation_waits_with_its_answer(three: Network) -> None:

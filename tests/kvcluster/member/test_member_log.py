@@ -10,7 +10,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.apply import State
 from kvcluster.lease import Lessor
-from kvcluster.member import log_keeper, ops
+from kvcluster.member import log_compactor, ops
 from kvcluster.member.snapshot import StateDecoder, StateEncoder, encode_state
 from kvcluster.mvcc import Store
 from kvcluster.raft import MessageType, SnapshotUnavailable
@@ -70,8 +70,8 @@ def test_a_log_in_memory_has_a_size_limit() -> None:
             put(network[1], b"k", b"v" * 2000)
         network.pump()
     kept = storage.entries(storage.first_index(), storage.last_index() + 1, 1 << 30)
-    size_bytes = sum(len(entry.data) + log_keeper.ENTRY_OVERHEAD_BYTES for entry in kept)
-    assert size_bytes <= 300_000 + log_keeper.SPAN_BYTES
+    size_bytes = sum(len(entry.data) + log_compactor.ENTRY_OVERHEAD_BYTES for entry in kept)
+    assert size_bytes <= 300_000 + log_compactor.SPAN_BYTES
 
 
 def test_a_snapshot_is_created_for_a_follower_and_then_dropped() -> None:

@@ -17,7 +17,7 @@ from kvcluster.peer.protocol import (
     decode_hello,
     encode_addresses,
     encode_hello,
-    encode_refusal,
+    encode_rejection,
     encode_welcome,
     lost_memory_text,
 )
@@ -32,19 +32,19 @@ def test_hello_is_decoded_as_encoded(cluster_id: int, sender: int, to: int, inca
     assert decode_hello(encode_hello(hello)) == hello
 
 
-def test_welcome_and_refusal_are_decoded_as_encoded():
+def test_welcome_and_rejection_are_decoded_as_encoded():
     welcome = decode_answer(encode_welcome(7))
     assert (welcome.is_welcome, welcome.incarnation, welcome.text_bytes) == (True, 7, 0)
-    refusal = encode_refusal(7, "nein, größer")
-    answer = decode_answer(refusal[:ANSWER_BYTES])
-    assert not answer.is_welcome
-    assert refusal[ANSWER_BYTES:].decode() == "nein, größer"
-    assert answer.text_bytes == len(refusal) - ANSWER_BYTES
+    rejection = encode_rejection(7, "nein, größer")
+    response = decode_answer(rejection[:ANSWER_BYTES])
+    assert not response.is_welcome
+    assert rejection[ANSWER_BYTES:].decode() == "nein, größer"
+    assert response.text_bytes == len(rejection) - ANSWER_BYTES
 
 
-def test_the_text_of_a_refusal_has_a_size_limit():
-    refusal = encode_refusal(7, "x" * 100_000)
-    assert decode_answer(refusal[:ANSWER_BYTES]).text_bytes == len(refusal) - ANSWER_BYTES == 65_535
+def test_the_text_of_a_rejection_has_a_size_limit():
+    rejection = encode_rejection(7, "x" * 100_000)
+    assert decode_answer(rejection[:ANSWER_BYTES]).text_bytes == len(rejection) - ANSWER_BYTES == 65_535
 
 
 @given(st.binary(min_size=HELLO_BYTES, max_size=HELLO_BYTES))
@@ -72,6 +72,6 @@ def test_only_the_first_incarnation_of_a_member_is_accepted():
     assert known.matches(2, 101)
 
 
-def test_the_refusal_names_the_member_and_the_reason():
+def test_the_rejection_names_the_member_and_the_reason():
     assert "has restarted without its data" in lost_memory_text(0xABC)
     assert "abc" in lost_memory_text(0xABC)

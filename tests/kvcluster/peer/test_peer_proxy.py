@@ -23,9 +23,9 @@ NAMES = {1: "m1", 2: "m2", 3: "m3"}
 class Net:
     """Three members that reach each other only through the proxy."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.proxy = Proxy(folder)
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.proxy = Proxy(directory)
         self.links = Links()
         self.transports: dict[int, TcpPeerTransport] = {}
         self.inboxes: dict[int, asyncio.Queue[Any]] = {id: asyncio.Queue() for id in NAMES}
@@ -51,7 +51,7 @@ class Net:
 
     async def apply(self) -> None:
         """Makes the proxy use the settings in `links`."""
-        (self.folder / "links.wanted.json").write_text(self.links.to_json())
+        (self.directory / "links.wanted.json").write_text(self.links.to_json())
         await self.proxy.apply()
 
     def send(self, sender: int, to: int, *indexes: int) -> None:

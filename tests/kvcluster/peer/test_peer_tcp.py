@@ -1,4 +1,4 @@
-"""The transport between members over TCP: delivery, reconnecting, limits, refused members, other programs, the peer secret."""
+"""The transport between members over TCP: delivery, reconnecting, limits, rejected members, other programs, the peer secret."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from kvcluster.errors import ConfigError
 from kvcluster.member import LeaseRequest, encode_peer_message
-from kvcluster.peer import PeerLimits, PeerRefusedError, PeerSecret, TcpPeerTransport, ask_membership, read_secret, tcp
+from kvcluster.peer import PeerLimits, PeerRejectedError, PeerSecret, TcpPeerTransport, ask_membership, read_secret, tcp
 from kvcluster.peer.protocol import (
     ANSWER_BYTES,
     FIRST_OPTIONAL_KIND,
@@ -28,7 +28,7 @@ from kvcluster.peer.protocol import (
     encode_welcome,
 )
 from kvcluster.raft import Entry, EntryType, Message, MessageType
-from kvcluster.timing.durations import Durations
+from kvcluster.timing.histogram import Durations
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -51,7 +51,7 @@ class Member:
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
         self.unreachable: asyncio.Queue[int] = asyncio.Queue()
         self.reachable: asyncio.Queue[int] = asyncio.Queue()
-        self.refusal: asyncio.Future[PeerRefusedError] = asyncio.get_running_loop().create_future()
+        self.rejection: asyncio.Future[PeerRejectedError] = asyncio.get_running_loop().create_future()
         self.transport = TcpPeerTransport(
             cluster_id=cluster_id,
             member_id=id,
@@ -60,7 +60,7 @@ class Member:
             deliver=self.inbox.put_nowait,
             unreachable=self.unreachable.put_nowait,
             reachable=self.reachable.put_nowait,
-            failed=lambda error: None if self.refusal.done() else self.refusal.set_result(error),
+            failed=lambda error: None if self.rejection.done() else self.rejection.set_result(error),
             describe=lambda: b"the members",
             secret=secret,
             limits=limits,
@@ -192,19 +192,19 @@ async def test_a_stopped_member_is_unreachable_until_it_starts(net: Net):
     assert await one.unreachable.get() == 2, "the lost connection was not reported"
 
 
-async def test_a_member_that_restarts_without_its_log_is_refused(net: Net):
+async def test_a_member_that_restarts_without_its_log_is_rejected(net: Net):
     """A member that has lost its log must not vote again. Members remember the first incarnation, whoever has connected."""
     one, two = await net.start(1), await net.start(2, incarnation=100)
     await exchange(two, one, append(2, 1))
     await two.transport.stop()
     again = await net.start(2, incarnation=101)
-    refusal = await again.refusal
-    assert "member 2 has restarted without its data" in str(refusal)
-    assert "may not rejoin the cluster under its old identity" in str(refusal)
-    assert isinstance(refusal, PeerRefusedError)
+    rejection = await again.rejection
+    assert "member 2 has restarted without its data" in str(rejection)
+    assert "may not rejoin the cluster under its old identity" in str(rejection)
+    assert isinstance(rejection, PeerRejectedError)
     again.transport.send([append(2, 1)])
     assert one.inbox.empty()
-    assert not one.refusal.done()
+    assert not one.rejection.done()
 
 
 async def test_members_meet_if_only_one_of_them_knows_the_other(net: Net):
@@ -218,7 +218,7 @@ async def test_members_meet_if_only_one_of_them_knows_the_other(net: Net):
     one.transport.set_peers({1: (everybody[1],)}, removed=())
     await exchange(one, two, append(1, 2))
     one.transport.set_peers({1: (everybody[1],)}, removed=(2,))
-    assert "permanently removed" in str(await two.refusal)
+    assert "permanently removed" in str(await two.rejection)
 
 
 @pytest.mark.parametrize("addresses", [b"nonsense", b"7", b"[]", b'[["host"]]', b'[["host", 70000]]'])
@@ -263,11 +263,11 @@ async def test_a_member_without_a_common_protocol_version_stops_and_the_others_c
     await exchange(two, one, append(2, 1))
     net.limits = net.limits._replace(versions=Versions(8, 9))
     three = await net.start(3)
-    assert "of the peer protocol, and this member 8 to 9; upgrade by one release" in str(await three.refusal)
+    assert "of the peer protocol, and this member 8 to 9; upgrade by one release" in str(await three.rejection)
     for _ in range(3):
         assert await one.unreachable.get() == 3
     assert sum(message.startswith("peer 3: it speaks versions 8 to 9") for message in caplog.messages) in (1, 2)
-    assert not (one.refusal.done() or two.refusal.done())
+    assert not (one.rejection.done() or two.rejection.done())
     await exchange(one, two, append(1, 2))
     for member in net.members:
         await member.transport.stop()
@@ -282,10 +282,10 @@ async def test_unknown_optional_messages_are_skipped(net: Net):
     writer.close()
 
 
-async def test_a_member_of_another_cluster_is_refused(net: Net):
+async def test_a_member_of_another_cluster_is_rejected(net: Net):
     await net.start(1)
     two = await net.start(2, cluster_id=0xC2)
-    assert str(await two.refusal) == "cluster ID mismatch: this is cluster c1, not c2"
+    assert str(await two.rejection) == "cluster ID mismatch: this is cluster c1, not c2"
 
 
 @pytest.mark.parametrize(
@@ -296,7 +296,7 @@ async def test_a_member_of_another_cluster_is_refused(net: Net):
         (Hello(CLUSTER, 1, 1, 1), "member 1 is not in this cluster"),
     ],
 )
-async def test_a_handshake_with_wrong_ids_is_refused(net: Net, hello: Hello, text: str):
+async def test_a_handshake_with_wrong_ids_is_rejected(net: Net, hello: Hello, text: str):
     await net.start(1)
     reader, writer = await net.dial(1)
     writer.write(encode_hello(hello))
@@ -378,7 +378,7 @@ async def test_another_program_on_a_members_port_does_not_stop_the_others(net: N
         answered.clear()
         await answered.wait()
     assert await one.unreachable.get() == 2
-    assert not one.refusal.done()
+    assert not one.rejection.done()
     other_program.close()
 
 
@@ -471,16 +471,16 @@ async def test_members_with_the_same_secret_exchange_messages(net: Net):
     assert await ask_membership(net.addresses[1], secret=SECRET) == b"the members"
 
 
-async def test_a_member_without_the_secret_of_the_others_is_refused(net: Net):
+async def test_a_member_without_the_secret_of_the_others_is_rejected(net: Net):
     one, two = await net.start(1, secret=SECRET), await net.start(2)
-    assert "start this member with --peer-secret-file" in str(await two.refusal)
+    assert "start this member with --peer-secret-file" in str(await two.rejection)
     assert one.inbox.empty()
 
 
-async def test_a_member_with_a_secret_refuses_a_cluster_without_one(net: Net):
+async def test_a_member_with_a_secret_rejects_a_cluster_without_one(net: Net):
     await net.start(1)
     two = await net.start(2, secret=SECRET)
-    assert "does not use the secret" in str(await two.refusal)
+    assert "does not use the secret" in str(await two.rejection)
 
 
 async def test_a_member_with_another_secret_fails_and_the_others_continue():
@@ -489,16 +489,16 @@ async def test_a_member_with_another_secret_fails_and_the_others_continue():
         one, other = await net.start(1, secret=SECRET), await net.start(3, secret=OTHER_SECRET)
         assert await one.unreachable.get() in (2, 3)
         two = await net.start(2, secret=SECRET)
-        assert "the secrets differ" in str(await other.refusal)
+        assert "the secrets differ" in str(await other.rejection)
         await exchange(one, two, append(1, 2))
         await exchange(two, one, append(2, 1))
-        assert not (one.refusal.done() or two.refusal.done())
+        assert not (one.rejection.done() or two.rejection.done())
         for member in net.members:
             await member.transport.stop()
 
 
 @pytest.mark.parametrize(
-    "answer", [tcp.encode_refusal(7, "go away"), tcp.encode_welcome(7), tcp.encode_challenge(bytes(32))]
+    "answer", [tcp.encode_rejection(7, "go away"), tcp.encode_welcome(7), tcp.encode_challenge(bytes(32))]
 )
 async def test_another_program_on_a_stopped_members_port_learns_nothing(net: Net, answer: bytes):
     """A member never sends messages to a program that cannot prove that it knows the secret, and does not stop because of it."""
@@ -516,7 +516,7 @@ async def test_another_program_on_a_stopped_members_port_learns_nothing(net: Net
     for _ in range(2):
         one.transport.send([append(1, 2, size=1000)])
         assert len(await received.get()) <= HELLO_BYTES + 64
-    assert not one.refusal.done()
+    assert not one.rejection.done()
     other_program.close()
 
 

@@ -237,8 +237,8 @@ def test_changed_password_invalidates_the_tokens(bench: Bench) -> None:
 def test_disabled_authentication_allows_everything(bench: Bench) -> None:
     call(bench, "AuthDisable", pb.AuthDisableRequest(), log_in(bench, "root", "r"))
     assert not isinstance(call(bench, "KV/Put", pb.PutRequest(key=b"q")), tuple)
-    refused = call(bench, "Authenticate", pb.AuthenticateRequest(name="root", password="r"))
-    assert refused == (PRECONDITION, "etcdserver: authentication is not enabled")
+    rejected = call(bench, "Authenticate", pb.AuthenticateRequest(name="root", password="r"))
+    assert rejected == (PRECONDITION, "etcdserver: authentication is not enabled")
 
 
 def test_common_name_of_the_certificate_is_the_user() -> None:
@@ -335,7 +335,7 @@ def test_jwt_public_key_can_be_in_a_certificate(key_files: dict[str, str], tmp_p
         ("jwt,sign-method=HS256,priv-key={empty}", "is empty"),
     ],
 )
-def test_invalid_token_options_are_refused_at_the_start(key_files: dict[str, str], option: str, message: str) -> None:
+def test_invalid_token_options_are_rejected_at_the_start(key_files: dict[str, str], option: str, message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         Bench(auth=AuthOptions(token=option.format(**key_files)))
 
@@ -356,8 +356,8 @@ def test_leases_cannot_be_revoked_or_renewed_without_a_user(bench: Bench) -> Non
 def test_keys_of_a_lease_are_checked_as_the_leader_reports_them(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower may not have applied yet that a key was attached."""
     alice = log_in(bench, "alice", "a")
-    answer = LeaseAnswer(1, 1, 1, 60, 60, (b"a1", b"secret"))
-    monkeypatch.setattr(LeaderRequests, "time_to_live", lambda requests, id, done: done(answer))
+    response = LeaseAnswer(1, 1, 1, 60, 60, (b"a1", b"secret"))
+    monkeypatch.setattr(LeaderRequests, "time_to_live", lambda requests, id, done: done(response))
     assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7, keys=True), alice) == NOT_ALLOWED
     assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7), alice).TTL == 60
 

@@ -18,7 +18,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.server import Server
 from tests.kvcluster.server.conftest import Stubs, build_config, grpc_channel
-from tests.programs import run_etcd
+from tests.processes import run_etcd
 from tests.waiting import WAIT_S
 
 SEED = 20240611

@@ -61,9 +61,9 @@ def test_created_response_has_the_revision_and_precedes_events(bench: Bench) -> 
 def test_rejected_watch_has_id_minus_one_and_leaves_the_stream_open(bench: Bench, fields: Any, reason: str) -> None:
     stream = bench.watch()
     stream.create(b"a", watch_id=7)
-    (refused,) = stream.create(**fields)
-    assert (refused.watch_id, refused.created, refused.canceled, refused.cancel_reason) == (-1, True, True, reason)
-    assert refused.compact_revision == 0 and refused.header.revision == 1
+    (rejected,) = stream.create(**fields)
+    assert (rejected.watch_id, rejected.created, rejected.canceled, rejected.cancel_reason) == (-1, True, True, reason)
+    assert rejected.compact_revision == 0 and rejected.header.revision == 1
     assert stream.create(b"c")[0].watch_id == 0
     bench.put(b"a")
     bench.put(b"b")

@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from kvcluster.client import connect
 from kvcluster.errors import ConfigError
-from kvcluster.peer import PeerRefusedError
+from kvcluster.peer import PeerRejectedError
 from kvcluster.server import Server
 from tests.ports import free_ports
 
@@ -103,9 +103,11 @@ async def test_cluster_survives_its_leader_and_rejects_it_without_its_data(trio:
         await client.put(b"after", b"1")
 
     restarted = await trio.start(name)
-    with pytest.raises(PeerRefusedError, match="a memory-only member that restarts has forgotten its vote and its log"):
+    with pytest.raises(
+        PeerRejectedError, match="a memory-only member that restarts has forgotten its vote and its log"
+    ):
         await asyncio.shield(restarted.failed)
-    with pytest.raises(PeerRefusedError):
+    with pytest.raises(PeerRejectedError):
         await restarted.ready()
     async with await connect(survivor.client_url) as client:
         assert (await client.get(b"after")).kv is not None
@@ -122,7 +124,7 @@ async def test_port_in_use_is_an_error_that_names_the_flag(trio: Trio):
 
 
 async def test_member_that_stops_before_the_others_start_leaves_no_tasks(trio: Trio):
-    """The first member of a new cluster waits for connections, because it campaigns once it has a majority."""
+    """The first member of a new cluster waits for connections, because it campaigns once it has a quorum."""
     for name in trio.urls:
         await (await trio.start(name)).stop()
     assert asyncio.all_tasks() == {asyncio.current_task()}

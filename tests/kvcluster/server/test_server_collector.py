@@ -7,7 +7,7 @@ import gc
 import itertools
 
 from kvcluster import connect
-from kvcluster.process.collector import LONG_S, YOUNG, Collector
+from kvcluster.process.gc_tuning import LONG_S, YOUNG, Collector
 from kvcluster.server import Server
 
 

@@ -1,4 +1,4 @@
-"""Servers with --data-dir: restarts, and folders that are refused."""
+"""Servers with --data-dir: restarts, and directories that are rejected."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import pytest
 
 from kvcluster import connect
 from kvcluster.configuration.config import ServerConfig
-from kvcluster.disk import DamagedLogError
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError
 from kvcluster.server import Server, check_hash, restore_snapshot
+from kvcluster.wal import DamagedLogError
 
 from .conftest import StartServer
 
@@ -54,12 +54,12 @@ async def test_initial_flags_are_ignored_after_the_first_start(
     assert [member.name for member in server.member.members()] == [server.config.name]
 
 
-async def test_new_folders_are_durable_before_they_are_used(
+async def test_new_directories_are_durable_before_they_are_used(
     start: StartServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
-    """Otherwise a power cut could remove a whole folder with acknowledged data, and the member would start without any."""
+    """Otherwise a power cut could remove a whole directory with acknowledged data, and the member would start without any."""
     synced: list[str] = []
-    monkeypatch.setattr("kvcluster.disk.files._sync", lambda descriptor: synced.append(path_of(descriptor)))
+    monkeypatch.setattr("kvcluster.wal.files._sync", lambda descriptor: synced.append(path_of(descriptor)))
     server = await start(data_dir=str(tmp_path / "new" / "data"))
     assert {str(tmp_path), str(tmp_path / "new")} <= set(synced)
     async with await connect(server.client_url) as client:
@@ -72,13 +72,13 @@ def path_of(descriptor: int) -> str:
     return os.readlink(f"/proc/self/fd/{descriptor}")
 
 
-async def test_folder_that_another_server_uses_is_refused(start: StartServer, tmp_path: Path):
+async def test_directory_that_another_server_uses_is_rejected(start: StartServer, tmp_path: Path):
     await start(data_dir=str(tmp_path))
     with pytest.raises(ConfigError, match="in use by another process"):
         await start(data_dir=str(tmp_path))
 
 
-async def test_data_folder_of_etcd_is_refused(start: StartServer, tmp_path: Path):
+async def test_data_directory_of_etcd_is_rejected(start: StartServer, tmp_path: Path):
     database = tmp_path / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.touch()
@@ -88,8 +88,8 @@ async def test_data_folder_of_etcd_is_refused(start: StartServer, tmp_path: Path
         await start(data_dir=str(tmp_path))
 
 
-async def test_data_folder_of_a_whole_cluster_is_refused(start: StartServer, tmp_path: Path):
-    """Otherwise an empty store would be created between the members' folders."""
+async def test_data_directory_of_a_whole_cluster_is_rejected(start: StartServer, tmp_path: Path):
+    """Otherwise an empty store would be created between the members' directories."""
     (tmp_path / "members.json").touch()
     with pytest.raises(
         ConfigError, match=f"has the data of a cluster; start it with `kvcluster up --data-dir {tmp_path}`"
@@ -98,7 +98,7 @@ async def test_data_folder_of_a_whole_cluster_is_refused(start: StartServer, tmp
     assert len(find_files(tmp_path, "*")) == 1
 
 
-async def test_damaged_files_are_refused_with_path_and_position(start: StartServer, tmp_path: Path):
+async def test_damaged_files_are_rejected_with_path_and_position(start: StartServer, tmp_path: Path):
     server = await start(data_dir=str(tmp_path))
     await client_of(server).put(b"k", b"a value")
     await server.stop()
@@ -133,5 +133,5 @@ async def test_member_that_has_lost_files_does_not_start_with_less(start: StartS
     assert 20 <= len(found.kvs) <= 60
 
 
-def find_files(folder: Path, pattern: str) -> list[Path]:
-    return sorted(folder.glob(pattern))
+def find_files(directory: Path, pattern: str) -> list[Path]:
+    return sorted(directory.glob(pattern))

@@ -15,19 +15,19 @@ import pytest
 from aiohttp import ClientSession
 
 from kvcluster.client import Alarm
-from kvcluster.disk import DiskStorage, FolderFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import NoSpaceError, StoppedError
 from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord
 from kvcluster.raft import Entry, EntryType, Message, MessageType
 from kvcluster.server import ClientListener, Driver
+from kvcluster.wal import DirFiles, DiskStorage
 
 
-class Disk(FolderFiles):
-    """A folder on a disk with `free_bytes` left. on_sync: called before each fsync of the log."""
+class Disk(DirFiles):
+    """A directory on a disk with `free_bytes` left. on_sync: called before each fsync of the log."""
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
         self.free_bytes = 1 << 30
         self.on_sync: Callable[[], object] = lambda: None
 
@@ -129,7 +129,7 @@ async def test_full_disk_rejects_writes_until_there_is_space(disk: Disk, caplog:
         await client.put(b"a", b"uses the reserved space")
         with pytest.raises(NoSpaceError):
             await client.put(b"b", b"v")
-        assert "writes are refused until there is space" in caplog.text
+        assert "writes are rejected until there is space" in caplog.text
         assert (await client.delete(b"a")).deleted == 1
         assert (await client.status()).errors == ["disk: no space left", "memberID:1 alarm:NOSPACE "]
         await driver.until(lambda: "alarm NOSPACE of member 1 was raised" in caplog.text)
@@ -178,7 +178,7 @@ async def test_alarm_with_another_cause_outlasts_a_full_disk(disk: Disk):
 
 
 async def test_stopped_member_does_not_look_for_disk_space(disk: Disk):
-    """Another one may use the folder by then."""
+    """Another one may use the directory by then."""
     async with running(disk) as (driver, _):
         pass
     before = disk.free_bytes

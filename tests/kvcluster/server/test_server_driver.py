@@ -163,11 +163,11 @@ async def test_stop_fails_pending_and_later_requests(driver: Driver):
 async def test_answer_that_raises_fails_only_its_own_request(
     driver: Driver, caplog: pytest.LogCaptureFixture, is_read: bool
 ):
-    answers: list[Any] = []
+    responses: list[Any] = []
 
     def answer(result: Any) -> None:
-        answers.append(result)
-        if len(answers) == 1:
+        responses.append(result)
+        if len(responses) == 1:
             raise ZeroDivisionError("a bug")
 
     if is_read:
@@ -178,7 +178,7 @@ async def test_answer_that_raises_fails_only_its_own_request(
     put(driver, b"b", results)
     await driver.until(lambda: bool(results))
     assert results[0].error is None and driver.is_running
-    assert str(answers[1] if is_read else answers[1].error) == "internal error: ZeroDivisionError"
+    assert str(responses[1] if is_read else responses[1].error) == "internal error: ZeroDivisionError"
     assert "Traceback" in caplog.text and "ZeroDivisionError: a bug" in caplog.text
 
 

@@ -21,7 +21,7 @@ from kvcluster.server.gateway import Gateway, build_routes
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.watch import State
 from kvcluster.wire import codes
-from tests.programs import run_etcd
+from tests.processes import run_etcd
 
 from .conftest import StartServer, address_of, dial
 

@@ -15,7 +15,7 @@ import pytest
 from kvcluster.client import RemoteClient, connect
 from kvcluster.errors import ConfigError, MemberRemovedError, UnhealthyClusterError
 from kvcluster.member import membership
-from kvcluster.peer import PeerRefusedError
+from kvcluster.peer import PeerRejectedError
 from kvcluster.server import Server
 from kvcluster.server.joining import describe_membership
 from tests.kvcluster.member.network import Network
@@ -29,10 +29,10 @@ UNHEALTHY = ("UNAVAILABLE", "unhealthy cluster")
 class Cluster:
     """The servers of a cluster, by name. Calls go to the first server unless another one is given."""
 
-    def __init__(self, ports: list[int], folder: Path | None = None) -> None:
-        """folder: for the members' data; None: in memory."""
+    def __init__(self, ports: list[int], directory: Path | None = None) -> None:
+        """directory: for the members' data; None: in memory."""
         self._ports = ports
-        self._folder = folder
+        self._directory = directory
         self.urls: dict[str, str] = {}
         self.servers: dict[str, Server] = {}
 
@@ -42,7 +42,7 @@ class Cluster:
         return self.urls[name]
 
     async def start(self, name: str, state: str = "existing", **fields: Any) -> Server:
-        data_dir = str(self._folder / name) if self._folder else ""
+        data_dir = str(self._directory / name) if self._directory else ""
         server = Server(build_member_config(name, self.urls, data_dir=data_dir, initial_cluster_state=state, **fields))
         self.servers[name] = server
         await server.start()
@@ -163,7 +163,7 @@ async def test_joining_member_receives_a_snapshot_if_the_log_is_truncated(cluste
 async def test_peer_url_can_be_added_only_once(cluster: Cluster):
     added = await cluster.add("m1")
     assert (added.name, list(added.clientURLs), list(added.peerURLs)) == ("", [], [cluster.urls["m1"]])
-    # As in etcd, the cluster has no majority until m1 starts.
+    # As in etcd, the cluster has no quorum until m1 starts.
     server = await cluster.start("m1")
     await server.ready()
     taken = ("FAILED_PRECONDITION", "Peer URLs already exists")
@@ -221,7 +221,7 @@ async def test_removed_member_stops(cluster: Cluster, client: RemoteClient):
         await cluster.join(name)
     left = (await cluster.change("MemberRemove", ID=cluster.id_of("m2"))).members
     assert sorted(member.name for member in left) == ["m0", "m1"]
-    with pytest.raises((MemberRemovedError, PeerRefusedError), match="permanently removed"):
+    with pytest.raises((MemberRemovedError, PeerRejectedError), match="permanently removed"):
         await cluster.servers["m2"].failed
     assert await cluster.error_of("MemberRemove", ID=cluster.id_of("m2")) == NOT_FOUND
     await client.put(b"k", b"v")
@@ -233,7 +233,7 @@ async def test_leader_can_be_removed(cluster: Cluster):
     removed = cluster.servers.pop("m0")
     assert removed.member.is_leader
     await cluster.change("MemberRemove", ID=removed.member.id)
-    with pytest.raises((MemberRemovedError, PeerRefusedError)):
+    with pytest.raises((MemberRemovedError, PeerRejectedError)):
         await removed.failed
     await removed.stop()
     await cluster.first.driver.until(lambda: cluster.first.member.leader not in (0, removed.member.id))
@@ -316,7 +316,7 @@ async def test_learner_can_be_promoted_through_a_follower(cluster: Cluster):
 
 @pytest.mark.parametrize("is_learner", [False, True])
 @pytest.mark.parametrize(("members", "needed"), [(1, 0), (2, 2), (3, 3), (4, 3), (5, 4), (6, 4)])
-def test_adding_a_member_needs_a_connected_majority_that_includes_it(members: int, needed: int, is_learner: bool):
+def test_adding_a_member_needs_a_connected_quorum_that_includes_it(members: int, needed: int, is_learner: bool):
     known = Network(members)[1].membership
     names = dict.fromkeys(known.seats, "started")
     for connected in range(members + 1):
@@ -428,5 +428,5 @@ async def test_force_new_cluster_continues_with_one_member(durable_cluster: Clus
             assert [member.name for member in await client.members()] == ["m1"]
         if fields:
             await server.stop()
-    with pytest.raises(PeerRefusedError, match="permanently removed"):
+    with pytest.raises(PeerRejectedError, match="permanently removed"):
         await asyncio.shield((await durable_cluster.start("m0")).failed)

@@ -11,7 +11,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from kvcluster.server import Server
-from kvcluster.server.pages import PageRules
+from kvcluster.server.origin_check import PageRules
 
 from .conftest import StartServer
 
@@ -26,7 +26,7 @@ async def send(session: aiohttp.ClientSession, server: Server, path: str, **head
 
 
 @pytest.mark.parametrize("path", PATHS)
-async def test_unknown_host_name_is_refused_on_a_loopback_address(
+async def test_unknown_host_name_is_rejected_on_a_loopback_address(
     server: Server, session: aiohttp.ClientSession, path: str
 ) -> None:
     """Prevents DNS rebinding: a page points its own domain name at 127.0.0.1, and its requests then have no foreign origin."""
@@ -50,7 +50,7 @@ async def test_advertised_and_whitelisted_host_names_are_accepted(
 
 
 @pytest.mark.parametrize("origin", ["http://evil.example", "null"])
-async def test_requests_from_foreign_pages_are_refused(
+async def test_requests_from_foreign_pages_are_rejected(
     server: Server, session: aiohttp.ClientSession, origin: str
 ) -> None:
     """Browsers send such a POST without a preflight request, and only hide the response from the page."""
@@ -82,15 +82,15 @@ class NetworkTransport(asyncio.Transport):
         return ("192.0.2.1", 2379) if name == "sockname" else default
 
 
-def test_pages_with_a_rebound_name_are_refused_on_every_address() -> None:
+def test_pages_with_a_rebound_name_are_rejected_on_every_address() -> None:
     """A page may also point its name at this machine's address in the local network. Other clients may use any name there."""
     rules = PageRules(advertised_hosts=("store.example",))
-    for host, is_refused in (("rebound.example:2379", True), ("store.example:2379", False), ("192.0.2.1:2379", False)):
+    for host, is_rejected in (("rebound.example:2379", True), ("store.example:2379", False), ("192.0.2.1:2379", False)):
         own = {"Host": host, "Origin": f"http://{host}"}
         request = make_mocked_request("POST", "/v3/kv/put", own, transport=NetworkTransport())
-        assert (rules.refuse(request) is not None) == is_refused, host
+        assert (rules.reject(request) is not None) == is_rejected, host
         program = make_mocked_request("POST", "/v3/kv/put", {"Host": host}, transport=NetworkTransport())
-        assert rules.refuse(program) is None
+        assert rules.reject(program) is None
 
 
 async def test_grpc_calls_are_accepted_with_any_host_name(server: Server) -> None:

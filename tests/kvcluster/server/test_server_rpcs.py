@@ -169,7 +169,7 @@ async def test_member_list_and_status_describe_the_member(server: Server, stubs:
     assert status.version.startswith("3.")
 
 
-async def test_stopping_server_ends_watches_and_refuses_calls(server: Server, stubs: Any):
+async def test_stopping_server_ends_watches_and_rejects_calls(server: Server, stubs: Any):
     watch = stubs.watch()
     await watch.write(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")))
     await watch.read()

@@ -38,14 +38,14 @@ from .conftest import StartServer, Stubs, address_of, build_member_config
 
 
 class Authority:
-    """A certificate authority that writes its files to a folder."""
+    """A certificate authority that writes its files to a directory."""
 
-    def __init__(self, folder: Path, name: str = "ca") -> None:
-        self._folder, self._pair = folder, make_authority(name)
+    def __init__(self, directory: Path, name: str = "ca") -> None:
+        self._directory, self._pair = directory, make_authority(name)
         self.ca_file = self.write(f"{name}.crt", self._pair.certificate)
 
     def write(self, name: str, data: bytes) -> str:
-        path = self._folder / name
+        path = self._directory / name
         path.write_bytes(data)
         return str(path)
 
@@ -197,8 +197,8 @@ async def test_certificate_that_is_revoked_later_is_rejected(
         except OSError:
             return b"", None
 
-    answer, session = await asyncio.to_thread(ask, None)
-    assert answer == b"HTTP/1.1 200"
+    response, session = await asyncio.to_thread(ask, None)
+    assert response == b"HTTP/1.1 200"
     authority.revoke(mallory[0], pem)
     pass_ticks(server)
     for earlier in (None, session):
@@ -393,12 +393,12 @@ async def test_members_reject_peers_without_a_certificate_of_their_authority(aut
         (TlsFiles(), "needs --cert-file and --key-file, or --auto-tls"),
     ],
 )
-async def test_unusable_tls_settings_are_refused(start: StartServer, files: TlsFiles, message: str):
+async def test_unusable_tls_settings_are_rejected(start: StartServer, files: TlsFiles, message: str):
     with pytest.raises(ConfigError, match=message):
         await start(listen_client_urls=URLS, client_tls=files)
 
 
-async def test_key_of_another_certificate_is_refused(start: StartServer, authority: Authority):
+async def test_key_of_another_certificate_is_rejected(start: StartServer, authority: Authority):
     cert_file, _ = authority.issue("one")
     _, key_file = authority.issue("two")
     with pytest.raises(ConfigError, match="do not match"):

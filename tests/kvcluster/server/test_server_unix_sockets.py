@@ -75,7 +75,7 @@ async def test_socket_file_of_a_killed_server_is_replaced(path: Path, start: Sta
         await client.put(b"k", b"v")
 
 
-async def test_path_that_is_in_use_or_too_long_is_refused(path: Path, start: StartServer):
+async def test_path_that_is_in_use_or_too_long_is_rejected(path: Path, start: StartServer):
     url = f"unix://{path}"
     first = await start(listen_client_urls=(url,))
     with pytest.raises(ConfigError, match=f"--listen-client-urls: cannot listen on {path}: Address already in use"):

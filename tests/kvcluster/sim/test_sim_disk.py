@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from kvcluster.disk import SECTOR_BYTES
 from kvcluster.sim import Disk
+from kvcluster.wal import SECTOR_BYTES
 
 BLANK = bytes(SECTOR_BYTES)
 SYNCED = b"s" * SECTOR_BYTES

@@ -6,19 +6,19 @@ from dataclasses import replace
 
 import pytest
 
-from kvcluster.disk import DiskStorage
 from kvcluster.lease import Lessor
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.mvcc import Store
 from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
 from kvcluster.sim import RESTARTS, Simulation, draw_options
+from kvcluster.wal import DiskStorage
 from kvcluster.watch import Hub
 
 MAX_SEEDS = 200
 
 
-def read_without_asking_a_majority(patch: pytest.MonkeyPatch) -> None:
+def read_without_asking_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """A leader that was replaced still answers reads, with old data (etcd#20418)."""
 
     def answer_at_once(raft, asker, context, *_):
@@ -70,7 +70,7 @@ def acknowledge_before_sync(patch: pytest.MonkeyPatch) -> None:
 
 
 def tell_only_leaders_about_new_members(patch: pytest.MonkeyPatch) -> None:
-    """After a change of members, the next leader still counts majorities of the original members."""
+    """After a change of members, the next leader still counts quorums of the original members."""
     apply = confchange.apply_conf_state
 
     def apply_as_leader(raft, conf_state):
@@ -121,7 +121,7 @@ def answer_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) -> 
 
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
-    read_without_asking_a_majority: (4, "stale"),
+    read_without_asking_a_quorum: (4, "stale"),
     forget_votes: (19, "both led term"),
     vote_for_any_candidate: (1, "commit|lost"),
     commit_alone: (1, "commit|lost"),

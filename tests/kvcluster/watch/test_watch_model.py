@@ -48,7 +48,7 @@ class ModelReceiver:
         self.options = options
         self.start = start
         self.room = room
-        self.refused = False
+        self.rejected = False
         self.seen: list[SeenEvent] = []
         self.through = start - 1
         self.subscription: Subscription
@@ -57,9 +57,9 @@ class ModelReceiver:
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         assert subscription is self.subscription
-        assert self.compact_revision is None and not self.cancelled and not self.refused
+        assert self.compact_revision is None and not self.cancelled and not self.rejected
         if not self.room:
-            self.refused = True
+            self.rejected = True
             return False
         self.room -= 1
         parsed = pb.WatchResponse.FromString(events).events
@@ -151,7 +151,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
         for receiver, room in zip(reversed(self.receivers), rooms, strict=False):
             receiver.room = room
             if room:
-                receiver.refused = False
+                receiver.rejected = False
                 self.hub.resume(receiver.subscription)
 
     @precondition(lambda self: len(self.receivers) > 3)
@@ -193,7 +193,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
     def settle(self) -> None:
         """Gives all receivers room, and catches up until no watcher is unsynced."""
         for receiver in self.receivers:
-            receiver.room, receiver.refused = 1000, False
+            receiver.room, receiver.rejected = 1000, False
             self.hub.resume(receiver.subscription)
         rounds = 0
         while self.hub.catch_up():

@@ -65,7 +65,7 @@ def test_errors_and_invalid_responses(response: list[bytes], code: int):
     assert outcome.payload == b""
 
 
-def test_refused_stream_counts_as_not_sent():
+def test_rejected_stream_counts_as_not_sent():
     outcome = outcome_of(frames.rst_stream(1, frames.REFUSED_STREAM))
     assert (outcome.code, outcome.was_sent) == (codes.UNAVAILABLE, False)
 

@@ -226,28 +226,28 @@ def test_lost_connection_cancels_every_call_once(new_client: NewClient, toy: Toy
     assert toy.seen.count("cancelled") == 2
 
 
-def test_leaving_server_finishes_open_calls_and_refuses_new_ones(new_client: NewClient, toy: Toy):
+def test_leaving_server_finishes_open_calls_and_rejects_new_ones(new_client: NewClient, toy: Toy):
     client = new_client().start()
     client.send(head(1, "/toy/Never"), message(1))
     client.server.leave()
     (goaway,) = client.take()
     assert (goaway.kind, goaway.payload[:8]) == (GOAWAY, u32(1) + u32(NO_ERROR))
-    (refusal,) = client.send(head(3), message(3))
-    assert (refusal.kind, code_of(refusal)) == (RST_STREAM, REFUSED_STREAM)
+    (rejection,) = client.send(head(3), message(3))
+    assert (rejection.kind, code_of(rejection)) == (RST_STREAM, REFUSED_STREAM)
     toy.calls[0].reply(b"x")
     assert [response.kind for response in client.take()] == [HEADERS, DATA, HEADERS]
 
 
-def test_streams_over_the_limit_are_refused(new_client: NewClient):
+def test_streams_over_the_limit_are_rejected(new_client: NewClient):
     client = new_client(max_concurrent_streams=2).start()
     client.send(head(1, "/toy/Chat"), head(3, "/toy/Chat"))
-    (refusal,) = client.send(head(5, "/toy/Chat"))
-    assert (refusal.kind, refusal.stream_id, code_of(refusal)) == (RST_STREAM, 5, REFUSED_STREAM)
+    (rejection,) = client.send(head(5, "/toy/Chat"))
+    assert (rejection.kind, rejection.stream_id, code_of(rejection)) == (RST_STREAM, 5, REFUSED_STREAM)
     client.send(frames.rst_stream(1, CANCEL))
     assert client.send(head(7), message(7, b"x"))[1].kind == DATA
 
 
-def test_new_streams_are_refused_while_too_much_is_queued(new_client: NewClient):
+def test_new_streams_are_rejected_while_too_much_is_queued(new_client: NewClient):
     client = new_client(max_queued_bytes=1000).start({frames.INITIAL_WINDOW_SIZE: 0})
     assert [response.kind for response in client.send(head(1), message(1, bytes(2000)))] == [HEADERS]
     assert code_of(client.send(head(3))[0]) == REFUSED_STREAM
@@ -256,7 +256,7 @@ def test_new_streams_are_refused_while_too_much_is_queued(new_client: NewClient)
 
 
 def test_calls_fail_if_too_many_responses_are_queued(new_client: NewClient, toy: Toy):
-    """The calls began before the limit was reached, so their streams were not refused."""
+    """The calls began before the limit was reached, so their streams were not rejected."""
     client = new_client(max_queued_bytes=1000).start({frames.INITIAL_WINDOW_SIZE: 0})
     for number in (1, 3, 5):
         client.send(head(number, "/toy/Never"), message(number))
@@ -265,8 +265,8 @@ def test_calls_fail_if_too_many_responses_are_queued(new_client: NewClient, toy:
     second.reply(bytes(2000))
     third.reply(b"")
     assert client.server.http2.outbox.queued_bytes < 3000
-    refusals = [response for response in client.take() if b"does not read" in response.payload]
-    assert [refusal.stream_id for refusal in refusals] == [3, 5]
+    rejections = [response for response in client.take() if b"does not read" in response.payload]
+    assert [rejection.stream_id for rejection in rejections] == [3, 5]
 
 
 def test_stream_ends_if_its_client_sends_on_without_reading(new_client: NewClient, toy: Toy):
@@ -279,7 +279,7 @@ def test_stream_ends_if_its_client_sends_on_without_reading(new_client: NewClien
 
 
 def test_changed_methods_apply_to_open_connections(toy: Toy):
-    """A learner's methods refuse most calls, until it is promoted."""
+    """A learner's methods reject most calls, until it is promoted."""
     methods = dict(toy.methods)
     methods[b"/toy/Echo"] = toy.methods[b"/toy/Fail"]
     client = RawClient(methods)

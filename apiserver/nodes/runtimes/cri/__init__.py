@@ -15,5 +15,5 @@ from apiserver.nodes.runtimes.cri.archives import (
     find_engine,
     write_bare_image,
 )
-from apiserver.nodes.runtimes.cri.containerd import Containerd, lock_folder
+from apiserver.nodes.runtimes.cri.containerd import Containerd, lock_dir
 from apiserver.nodes.runtimes.cri.runtime import CriRuntime

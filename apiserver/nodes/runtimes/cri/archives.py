@@ -23,18 +23,18 @@ from apiserver.nodes.runtimes.machine import architecture
 from kvcluster.process.user_files import open_file
 
 Commands = Callable[[str, Path, Path], list[list[str]]]
-"""(name, folder with the Dockerfile, archive to write) → the commands to run."""
+"""(name, directory with the Dockerfile, archive to write) → the commands to run."""
 ENGINES: dict[str, Commands] = {
-    "buildah": lambda name, folder, file: [
-        ["buildah", "build", "--isolation", "chroot", "--layers", "--tag", name, str(folder)],
+    "buildah": lambda name, directory, file: [
+        ["buildah", "build", "--isolation", "chroot", "--layers", "--tag", name, str(directory)],
         ["buildah", "push", name, f"docker-archive:{file}:{name}"],
     ],
-    "podman": lambda name, folder, file: [
-        ["podman", "build", "--tag", name, str(folder)],
+    "podman": lambda name, directory, file: [
+        ["podman", "build", "--tag", name, str(directory)],
         ["podman", "save", "--output", str(file), name],
     ],
-    "docker": lambda name, folder, file: [
-        ["docker", "build", "--tag", name, str(folder)],
+    "docker": lambda name, directory, file: [
+        ["docker", "build", "--tag", name, str(directory)],
         ["docker", "save", "--output", str(file), name],
     ],
 }
@@ -55,27 +55,27 @@ class StoredImage(NamedTuple):
     changed_s: float
 
 
-def default_folder() -> Path:
+def default_dir() -> Path:
     """$XDG_DATA_HOME/kvcluster, where images stay for the next cluster."""
     return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "kvcluster"
 
 
 class ImageArchives:
-    """The archives of images in a folder, which is created with the first one."""
+    """The archives of images in a directory, which is created with the first one."""
 
-    def __init__(self, folder: Path | None = None) -> None:
-        self._folder = folder or default_folder() / "images"
+    def __init__(self, directory: Path | None = None) -> None:
+        self._directory = directory or default_dir() / "images"
 
     def path(self, name: str) -> Path:
         """The path of an image's archive, which need not exist."""
-        return self._folder / (quote(full_name(name), safe="") + _SUFFIX)
+        return self._directory / (quote(full_name(name), safe="") + _SUFFIX)
 
     def add(self, file: Path) -> list[str]:
         """Copies an archive for each image that it names. Returns the names. Raises ArchiveError and OSError."""
         names = [full_name(name) for name in read_names(file)]
         if not names:
             raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
-        self._folder.mkdir(parents=True, exist_ok=True)
+        self._directory.mkdir(parents=True, exist_ok=True)
         for name in names:
             unfinished = self.path(name).with_suffix(f".{os.getpid()}")
             shutil.copyfile(file, unfinished)
@@ -83,7 +83,7 @@ class ImageArchives:
         return names
 
     def list(self) -> list[StoredImage]:
-        found = [(path, path.stat()) for path in sorted(self._folder.glob("*" + _SUFFIX))]
+        found = [(path, path.stat()) for path in sorted(self._directory.glob("*" + _SUFFIX))]
         return [StoredImage(unquote(path.stem), stat.st_size, stat.st_mtime) for path, stat in found]
 
 
@@ -125,12 +125,12 @@ def write_archive(file: Path, name: str, layer: bytes, command: Sequence[str]) -
 
 
 def write_bare_image(file: Path, name: str) -> None:
-    """Writes an image without programs, for containers that have the folder /usr of this machine as a volume."""
+    """Writes an image without programs, for containers that have the directory /usr of this machine as a volume."""
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as files:
-        for folder in ("bin", "sbin", "lib", "lib64"):
-            link = tarfile.TarInfo(folder)
-            link.type, link.linkname = tarfile.SYMTYPE, f"usr/{folder}"
+        for directory in ("bin", "sbin", "lib", "lib64"):
+            link = tarfile.TarInfo(directory)
+            link.type, link.linkname = tarfile.SYMTYPE, f"usr/{directory}"
             files.addfile(link)
         scratch = tarfile.TarInfo("tmp")
         scratch.type, scratch.mode = tarfile.DIRTYPE, 0o1777
@@ -152,14 +152,14 @@ def find_engine() -> str | None:
     return None
 
 
-def build_image(name: str, folder: Path) -> list[str]:
-    """Builds the Dockerfile in a folder. Returns the image's full names. Raises BuildError, ArchiveError and OSError."""
+def build_image(name: str, directory: Path) -> list[str]:
+    """Builds the Dockerfile in a directory. Returns the image's full names. Raises BuildError, ArchiveError and OSError."""
     engine = find_engine()
     if engine is None:
         raise BuildError("no program to build images is installed; for example: apt-get install buildah")
     with tempfile.TemporaryDirectory() as scratch:
         file = Path(scratch) / "image.tar"
-        for command in ENGINES[engine](full_name(name), folder, file):
+        for command in ENGINES[engine](full_name(name), directory, file):
             if code := subprocess.run(command, check=False).returncode:
                 raise BuildError(f"`{' '.join(command[:2])}` ended with exit code {code}")
         return ImageArchives().add(file)

@@ -15,12 +15,12 @@ import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from apiserver.nodes.runtimes.cri.archives import ImageArchives, default_folder, write_archive
+from apiserver.nodes.runtimes.cri.archives import ImageArchives, default_dir, write_archive
 from apiserver.nodes.runtimes.cri.runtime import CriRuntime
 from apiserver.nodes.runtimes.interface import RuntimeFailure, full_name
 from apiserver.nodes.runtimes.node_network import NODE_RANGE, NodeNamespace, Program, Running, Streams, open_http_proxy
 from apiserver.nodes.runtimes.requirements import find_busybox, find_plugins, search_path
-from kvcluster.process.private_folder import keep_private
+from kvcluster.process.private_dir import keep_private
 
 log = logging.getLogger(__name__)
 
@@ -41,9 +41,9 @@ done
 mkdir -p /var/lib/cni
 mount -t tmpfs tmpfs /var/lib/cni
 """
-"""runc and the network plugins have fixed folders for their state. The node gets its own ones, which end with it.
+"""runc and the network plugins have fixed directories for their state. The node gets its own ones, which end with it.
 
-An overlay over /var/lib would be shorter, but the kernel refuses it to ordinary users if something is mounted there, as
+An overlay over /var/lib would be shorter, but the kernel rejects it to ordinary users if something is mounted there, as
 Docker and buildah do.
 """
 
@@ -51,12 +51,12 @@ _MOUNT_IMAGE = 'mountpoint -q "$2" || ctr --address "$0" --namespace k8s.io imag
 
 _CONFIG = """
 version = 2
-root = "{folder}/root"
+root = "{directory}/root"
 state = "/run/containerd"
 [grpc]
   address = "{socket}"
 [plugins."io.containerd.internal.v1.opt"]
-  path = "{folder}/opt"
+  path = "{directory}/opt"
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{pause}"
   restrict_oom_score_adj = true
@@ -65,31 +65,31 @@ state = "/run/containerd"
   enable_unprivileged_ports = true
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "{plugins}"
-    conf_dir = "{folder}/cni"
+    conf_dir = "{directory}/cni"
   [plugins."io.containerd.grpc.v1.cri".containerd]
     snapshotter = "overlayfs"
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
       runtime_type = "io.containerd.runc.v2"
   [plugins."io.containerd.grpc.v1.cri".registry]
-    config_path = "{folder}/certs.d"
+    config_path = "{directory}/certs.d"
 """
 
 
 @contextlib.contextmanager
-def lock_folder() -> Iterator[Path]:
-    """A folder for one containerd at a time. A later one reuses it, with the pulled images; a concurrent one gets another."""
+def lock_dir() -> Iterator[Path]:
+    """A directory for one containerd at a time. A later one reuses it, with the pulled images; a concurrent one gets another."""
     for number in itertools.count():
-        folder = default_folder() / f"containerd-{number}"
-        keep_private(folder)
-        folder.mkdir(parents=True, exist_ok=True)
-        lock = os.open(folder, os.O_RDONLY)
+        directory = default_dir() / f"containerd-{number}"
+        keep_private(directory)
+        directory.mkdir(parents=True, exist_ok=True)
+        lock = os.open(directory, os.O_RDONLY)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             break
         except BlockingIOError:
             os.close(lock)
     try:
-        yield folder
+        yield directory
     finally:
         os.close(lock)
 
@@ -98,18 +98,18 @@ class Containerd:
     """A containerd that ends with its node.
 
     node         a started one that runs images
-    folder       for images and containers, see `lock_folder`
-    sockets      a folder for unix sockets, whose paths may have only 104 bytes
+    directory       for images and containers, see `lock_dir`
+    sockets      a directory for unix sockets, whose paths may have only 104 bytes
     archives     from which images are loaded when they are first needed
     is_rootless  whether an ordinary user runs it
     """
 
     def __init__(
-        self, node: NodeNamespace, folder: Path, sockets: Path, archives: ImageArchives, *, is_rootless: bool
+        self, node: NodeNamespace, directory: Path, sockets: Path, archives: ImageArchives, *, is_rootless: bool
     ) -> None:
         self.socket = str(sockets / "containerd")
         self._node = node
-        self._folder = folder
+        self._directory = directory
         self._archives = archives
         self._is_rootless = is_rootless
         self._loaded: dict[Path, int] = {}
@@ -124,7 +124,9 @@ class Containerd:
         try:
             await self._node.run("sh", "-c", _MOUNTS)
         except subprocess.CalledProcessError as error:
-            raise RuntimeFailure("", f"cannot prepare the node's folders: {error.stderr.decode().strip()}") from error
+            raise RuntimeFailure(
+                "", f"cannot prepare the node's directories: {error.stderr.decode().strip()}"
+            ) from error
         proxy = await open_http_proxy(self._node)  # the node itself cannot reach registries
         running = await self._run(proxy)
         try:
@@ -161,9 +163,11 @@ class Containerd:
         )
 
     def _write_configs(self) -> None:
-        (self._folder / "cni").mkdir(exist_ok=True)
-        values = {"folder": self._folder, "socket": self.socket, "pause": PAUSE_IMAGE, "plugins": find_plugins()}
-        (self._folder / "config.toml").write_text(_CONFIG.format(**values, is_rootless=str(self._is_rootless).lower()))
+        (self._directory / "cni").mkdir(exist_ok=True)
+        values = {"directory": self._directory, "socket": self.socket, "pause": PAUSE_IMAGE, "plugins": find_plugins()}
+        (self._directory / "config.toml").write_text(
+            _CONFIG.format(**values, is_rootless=str(self._is_rootless).lower())
+        )
         addresses = {
             "subnet": str(self._node.pod_range),
             "rangeEnd": str(NODE_RANGE[0] - 1),
@@ -172,15 +176,15 @@ class Containerd:
         ipam = {"type": "host-local", "dataDir": "/run/ipam", "ranges": [[addresses]], "routes": [{"dst": "0.0.0.0/0"}]}
         bridge = {"type": "bridge", "bridge": "pods0", "isGateway": True, "hairpinMode": True, "ipam": ipam}
         network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}
-        (self._folder / "cni/10-pods.conflist").write_text(json.dumps(network))
+        (self._directory / "cni/10-pods.conflist").write_text(json.dumps(network))
 
     async def _run(self, proxy: str) -> Running:
         env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
         env |= {"HTTP_PROXY": proxy, "HTTPS_PROXY": proxy, "PATH": search_path()}
         null = os.open(os.devnull, os.O_RDWR)
-        output = os.open(self._folder / "log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        output = os.open(self._directory / "log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         try:
-            command = ["containerd", "--config", str(self._folder / "config.toml")]
+            command = ["containerd", "--config", str(self._directory / "config.toml")]
             return await self._node.start_program(Program(command, env), Streams(null, output, output))
         except OSError as error:
             raise RuntimeFailure("", f"cannot start containerd: {error}") from error
@@ -189,7 +193,7 @@ class Containerd:
             os.close(output)
 
     def _last_line(self) -> str:
-        return (self._folder / "log").read_text(errors="replace").strip().rpartition("\n")[2]
+        return (self._directory / "log").read_text(errors="replace").strip().rpartition("\n")[2]
 
     async def _answers(self) -> bool:
         try:
@@ -210,18 +214,18 @@ class Containerd:
 
     async def _load_pause(self, busybox: Path) -> None:
         """Builds and loads the image of the process that holds a pod's namespaces. The public one would need the internet."""
-        file, layer = self._folder / "pause.tar", io.BytesIO()
+        file, layer = self._directory / "pause.tar", io.BytesIO()
         with tarfile.open(fileobj=layer, mode="w") as files:
             files.add(busybox, "busybox")
         command = ["/busybox", "sh", "-c", "trap '' CHLD; exec /busybox sleep infinity"]
         write_archive(file, PAUSE_IMAGE, layer.getvalue(), command)
         await self._ctr("images", "import", str(file))
 
-    async def mount_image(self, image: str, folder: str) -> None:
-        """Mounts the files of an image in the node, read-only, unless they are there. It ends when the folder is deleted."""
+    async def mount_image(self, image: str, directory: str) -> None:
+        """Mounts the files of an image in the node, read-only, unless they are there. It ends when the directory is deleted."""
         async with self._mounting:
             try:
-                await self._node.run("sh", "-c", _MOUNT_IMAGE, self.socket, image, folder)
+                await self._node.run("sh", "-c", _MOUNT_IMAGE, self.socket, image, directory)
             except subprocess.CalledProcessError as error:
                 text = f"cannot mount the files of the image: {error.stderr.decode(errors='replace').strip()}"
                 raise RuntimeFailure("CreateContainerError", text) from error

@@ -33,7 +33,7 @@ _PROFILES = {"RuntimeDefault": 0, "Unconfined": 1, "Localhost": 2}
 _PROPAGATIONS = {"None": 0, "HostToContainer": 1, "Bidirectional": 2}
 _STATES = ("created", "running", "exited", "exited")
 _CPU_PERIOD_US, _MIN_CPU_QUOTA_US = 100_000, 1000
-"""Per period, a container may use the CPU for its quota. The kernel refuses a smaller one. Source: Kubernetes pkg/kubelet/cm."""
+"""Per period, a container may use the CPU for its quota. The kernel rejects a smaller one. Source: Kubernetes pkg/kubelet/cm."""
 
 
 def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
@@ -42,7 +42,7 @@ def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
             name=config.name, uid=config.uid, namespace=config.namespace, attempt=config.attempt
         ),
         hostname="" if config.host_network else config.hostname,
-        log_directory=config.log_folder,
+        log_directory=config.log_dir,
         dns_config=pb.DNSConfig(servers=config.dns.servers, searches=config.dns.searches, options=config.dns.options),
         port_mappings=[
             pb.CriPortMapping(
@@ -169,7 +169,7 @@ def _security(security: Security, namespaces: pb.NamespaceOption, image_user: st
         made.run_as_group.SetInParent()
         if user is None and image_user and not image_user.isdigit():
             made.run_as_username = image_user
-        elif user is None:  # runtimes refuse a group without a user
+        elif user is None:  # runtimes reject a group without a user
             user = int(image_user or 0)
     if user is not None:
         made.run_as_user.value = user

@@ -14,7 +14,6 @@ from typing import Any, TypeVar
 from apiserver.nodes.runtimes.cri import messages
 from apiserver.nodes.runtimes.cri.streams import COMMANDS, PORTS, CommandStreams, forward_port, open_session
 from apiserver.nodes.runtimes.cri.volume_parts import VolumeParts
-from apiserver.nodes.runtimes.inside.beneath import make_folder
 from apiserver.nodes.runtimes.interface import (
     Attached,
     Container,
@@ -29,11 +28,12 @@ from apiserver.nodes.runtimes.interface import (
     Usage,
 )
 from apiserver.nodes.runtimes.node_network import HostPorts, MemoryLimits, NodeNamespace
+from apiserver.nodes.runtimes.sandbox.safe_open import make_dir
 from apiserver.protocols.forwarding import NewSocket, connect_socket, new_local_socket
 from kvcluster import pb
 from kvcluster.client import Channel, open_channel, parse_endpoints
 from kvcluster.errors import KvClusterError
-from kvcluster.process.private_folder import remove_folder
+from kvcluster.process.private_dir import remove_dir
 
 POLL_S = 1.0
 """Pause between two checks of the containers, if the runtime sends no events."""
@@ -56,7 +56,7 @@ class CriRuntime:
     network      where the runtime and the pods are; this process then also opens host ports and measures containers. None: the
                  runtime does, in the network of this machine
     load_image   loads an image of this name into the runtime, and returns False if there is none
-    mount_image  mounts the files of an image at a folder
+    mount_image  mounts the files of an image at a directory
     is_rootless  root in a pod is an ordinary user of this machine; this process limits the memory of containers, because the
                  runtime cannot
 
@@ -240,30 +240,30 @@ class CriRuntime:
             self._addresses[sandbox_id] = response.status.network.ip
         return self._addresses[sandbox_id]
 
-    async def mount_memory(self, folder: str, options: str, sub_path: str = "") -> str:
-        """Mounts nothing for a runtime of this machine: the folder stays on the disk."""
+    async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
+        """Mounts nothing for a runtime of this machine: the directory stays on the disk."""
         try:
             if self._network is None:
-                return make_folder(folder, sub_path)
-            return await self._network.mount_memory(folder, options, sub_path)
+                return make_dir(directory, sub_path)
+            return await self._network.mount_memory(directory, options, sub_path)
         except OSError as error:
             raise RuntimeFailure("", f"volume in memory: {error.strerror}") from error
 
-    async def mount_image(self, image: str, folder: str, sub_path: str = "") -> str:
+    async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
         if self._mount_image is None or self._network is None:
             text = "volumes of type image need the containerd that --runtime cri starts without --runtime-socket"
             raise RuntimeFailure("CreateContainerError", text)
-        await self._mount_image(image, folder)
+        await self._mount_image(image, directory)
         try:
-            return await self._network.resolve(folder, sub_path)
+            return await self._network.resolve(directory, sub_path)
         except OSError as error:
             raise RuntimeFailure("CreateContainerError", f'subPath "{sub_path}": {error.strerror}') from error
 
-    async def remove_folder(self, path: str) -> None:
+    async def remove_dir(self, path: str) -> None:
         if self._network is not None:
-            await self._network.remove_folder(path)
+            await self._network.remove_dir(path)
         else:
-            await asyncio.to_thread(remove_folder, path)
+            await asyncio.to_thread(remove_dir, path)
 
     # Containers -------------------------------------------------------------------------------------------------------
 

@@ -88,7 +88,7 @@ class SpdySession(asyncio.Protocol):
             head, _, data = self._head.partition(b"\r\n\r\n")
             if head.split(b" ", 2)[1] != b"101":
                 text = (data or head.partition(b"\r\n")[0]).decode(errors="replace").strip()
-                self.accepted.set_exception(RuntimeFailure("", f"the runtime refuses the stream: {text}"))
+                self.accepted.set_exception(RuntimeFailure("", f"the runtime rejects the stream: {text}"))
                 return
             self.accepted.set_result(None)
         try:

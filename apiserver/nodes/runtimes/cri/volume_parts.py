@@ -1,7 +1,7 @@
-"""Files and folders of volumes (subPath), for a runtime that finds them by their paths.
+"""Files and directories of volumes (subPath), for a runtime that finds them by their paths.
 
 Other containers may replace such a path by a link to another place, until the runtime has mounted it. So it is opened once and
-mounted below the log folder of the pod, which no container can change. The runtime gets that path.
+mounted below the log directory of the pod, which no container can change. The runtime gets that path.
 """
 
 from __future__ import annotations
@@ -10,26 +10,26 @@ import os
 import secrets
 from contextlib import suppress
 
-from apiserver.nodes.runtimes.inside import kernel, mounts
 from apiserver.nodes.runtimes.interface import Mount, RuntimeFailure
 from apiserver.nodes.runtimes.node_network import NodeNamespace
+from apiserver.nodes.runtimes.sandbox import kernel, mounts
 
 
 class VolumeParts:
     """The parts of volumes that one container needs, until it has started.
 
-    network: where the runtime is; None: on this machine, where only root may mount them. folder: the log folder.
+    network: where the runtime is; None: on this machine, where only root may mount them. directory: the log directory.
     """
 
-    def __init__(self, network: NodeNamespace | None, folder: str) -> None:
-        self._network, self._folder = network, folder
+    def __init__(self, network: NodeNamespace | None, directory: str) -> None:
+        self._network, self._directory = network, directory
         self._paths: list[str] = []
 
     async def bind(self, mount: Mount) -> Mount:
         """Returns the mount with a path that no container can change. Raises RuntimeFailure."""
         if not mount.sub_path:
             return mount
-        path = f"{self._folder}/.part-{secrets.token_hex(8)}"
+        path = f"{self._directory}/.part-{secrets.token_hex(8)}"
         self._paths.append(path)
         try:
             if self._network is not None:

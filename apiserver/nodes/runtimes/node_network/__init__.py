@@ -1,7 +1,7 @@
 """The namespaces in which the pods of real nodes run, with a network and a bridge. They need no root.
 
 namespace      a node with namespaces
-bare_node      a node without namespaces, for systems that refuse them
+bare_node      a node without namespaces, for systems that reject them
 host_ports     the host ports of pods
 outgoing       connections from pods to other networks, such as the internet
 memory_limits  ends programs that use too much memory
@@ -9,13 +9,12 @@ memory_limits  ends programs that use too much memory
 
 import subprocess
 
-from apiserver.nodes.runtimes.inside.program import Program
 from apiserver.nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.nodes.runtimes.node_network.host_ports import HostPorts
 from apiserver.nodes.runtimes.node_network.memory_limits import MemoryLimits
 from apiserver.nodes.runtimes.node_network.namespace import (
     NODE_RANGE,
-    NamespacesRefusedError,
+    NamespacesRejectedError,
     NodeNamespace,
     Running,
     Streams,
@@ -26,20 +25,21 @@ from apiserver.nodes.runtimes.node_network.outgoing import (
     open_http_proxy,
 )
 from apiserver.nodes.runtimes.requirements import missing_packages
+from apiserver.nodes.runtimes.sandbox.program import Program
 
 
 async def open_node() -> NodeNamespace | BareNode:
-    """Starts a node with namespaces, or one without if this machine refuses them. Then `limits` says what does not work."""
+    """Starts a node with namespaces, or one without if this machine rejects them. Then `limits` says what does not work."""
     try:
         return await open_namespace()
-    except NamespacesRefusedError as refused:
-        bare = BareNode(str(refused))
+    except NamespacesRejectedError as rejected:
+        bare = BareNode(str(rejected))
         await bare.start()
         return bare
 
 
 async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
-    """Starts a node whose pods can reach other networks. runs_images: see NodeNamespace. Raises NamespacesRefusedError."""
+    """Starts a node whose pods can reach other networks. runs_images: see NodeNamespace. Raises NamespacesRejectedError."""
     node = NodeNamespace(runs_images=runs_images)
     await node.start()
     try:

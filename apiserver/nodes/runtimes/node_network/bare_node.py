@@ -1,6 +1,6 @@
 """A node without namespaces: programs run as plain processes, each with a supervisor that ends all its descendants.
 
-For systems that refuse namespaces: Docker containers, and Ubuntu's default for ordinary users. Landlock keeps programs from
+For systems that reject namespaces: Docker containers, and Ubuntu's default for ordinary users. Landlock keeps programs from
 changing the user's files. The node has the methods of a NodeNamespace that the runtime `process` needs, with the differences that
 `limits` describes.
 """
@@ -20,16 +20,16 @@ import tempfile
 from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import NamedTuple
 
-from apiserver.nodes.runtimes.inside.beneath import make_folder, open_beneath, path_of
-from apiserver.nodes.runtimes.inside.program import Allowed, Program
-from apiserver.nodes.runtimes.inside.root_folder import Volume
-from apiserver.nodes.runtimes.inside.usage import read_own_memory, read_usage
-from apiserver.nodes.runtimes.node_network.namespace import CODE_FOLDER, Running, Streams, finish_start
+from apiserver.nodes.runtimes.node_network.namespace import CODE_DIR, Running, Streams, finish_start
+from apiserver.nodes.runtimes.sandbox.program import Allowed, Program
+from apiserver.nodes.runtimes.sandbox.rootfs import Volume
+from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
+from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage
 from apiserver.protocols.forwarding import POD_CLIENTS
-from kvcluster.process.private_folder import PrivateFolder, private_paths, remove_folder
+from kvcluster.process.private_dir import PrivateDir, private_paths, remove_dir
 
 _SUPERVISOR = (
-    f"import sys; sys.path.append({CODE_FOLDER!r}); from apiserver.nodes.runtimes.inside.supervisor import main; main()"
+    f"import sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox.supervisor import main; main()"
 )
 
 
@@ -38,7 +38,7 @@ _DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"
 
 
 class _Surroundings(NamedTuple):
-    """What the programs of a container share. variables: contain the path of its folder. allowed: what they can use."""
+    """What the programs of a container share. variables: contain the path of its directory. allowed: what they can use."""
 
     variables: dict[str, str]
     allowed: Allowed
@@ -60,7 +60,7 @@ class BareNode:
         self.address = "127.0.0.1"
         self.host_ports: set[tuple[str, int, str]] = set()
         self._next_addresses = map(str, itertools.cycle(POD_CLIENTS.hosts()))
-        self._folder = PrivateFolder()
+        self._directory = PrivateDir()
         self._addresses: dict[str, str] = {}
         self._supervisors: dict[int, asyncio.subprocess.Process] = {}
         self._surroundings: dict[int, _Surroundings] = {}
@@ -78,7 +78,7 @@ class BareNode:
             os.close(self._lifeline_end)
             os.close(self._lifeline)
         await asyncio.gather(*self._waiting)
-        self._folder.cleanup()
+        self._directory.cleanup()
 
     @contextlib.asynccontextmanager
     async def node_address(self) -> AsyncIterator[str]:
@@ -106,12 +106,12 @@ class BareNode:
         made.connect((host, port))
         return made
 
-    async def mount_memory(self, folder: str, options: str, sub_path: str = "") -> str:
-        """Mounts nothing: the folder stays on the disk."""
-        return make_folder(folder, sub_path)
+    async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
+        """Mounts nothing: the directory stays on the disk."""
+        return make_dir(directory, sub_path)
 
-    async def remove_folder(self, path: str) -> None:
-        await asyncio.to_thread(remove_folder, path)
+    async def remove_dir(self, path: str) -> None:
+        await asyncio.to_thread(remove_dir, path)
 
     async def start_program(
         self, program: Program, streams: Streams, *, pod: str = "", within: int = 0, beside: int = 0
@@ -119,9 +119,7 @@ class BareNode:
         """Raises OSError if the program cannot be started. within: ignored, every program sees all processes."""
         if not self.is_running:
             raise ConnectionResetError("the node has ended")
-        surroundings = self._surroundings.get(beside) or self._make_folder(
-            program, self._addresses.get(pod, self.address)
-        )
+        surroundings = self._surroundings.get(beside) or self._make_dir(program, self._addresses.get(pod, self.address))
         trouble, trouble_end = os.pipe()
         try:
             with tempfile.TemporaryFile() as file:
@@ -148,9 +146,9 @@ class BareNode:
         ended.add_done_callback(self._waiting.discard)
         return await finish_start(Running(supervisor.pid, ended), trouble)
 
-    def _make_folder(self, program: Program, address: str) -> _Surroundings:
-        """Makes a folder for a container, with links to its volumes. Raises OSError if it cannot show them."""
-        root = tempfile.mkdtemp(dir=self._folder.name)
+    def _make_dir(self, program: Program, address: str) -> _Surroundings:
+        """Makes a directory for a container, with links to its volumes. Raises OSError if it cannot show them."""
+        root = tempfile.mkdtemp(dir=self._directory.name)
         places, writable = {"/": root}, [root, *filter(os.path.exists, _DEVICES)]
         readable: list[str] = []
         with contextlib.ExitStack() as opened:
@@ -166,13 +164,13 @@ class BareNode:
         return _Surroundings(variables, Allowed(kept, read, [*private_paths(), "/dev/pts"]))
 
     async def _wait(self, supervisor: asyncio.subprocess.Process) -> int:
-        """Returns the exit code of a program. The last one of a container deletes its folder."""
+        """Returns the exit code of a program. The last one of a container deletes its directory."""
         code = await supervisor.wait()
         del self._supervisors[supervisor.pid]
         surroundings = self._surroundings.pop(supervisor.pid)
         if surroundings not in self._surroundings.values():
             _close_all(surroundings.allowed.opened)
-            await self.remove_folder(surroundings.variables["POD_ROOT"])
+            await self.remove_dir(surroundings.variables["POD_ROOT"])
         return code if code >= 0 else 128 - code
 
     async def send_signal(self, process: int, number: int) -> None:
@@ -189,16 +187,16 @@ class BareNode:
 
 
 def _link(volume: Volume, places: dict[str, str]) -> None:
-    """Makes the link to a volume. It may be in another volume, whose folders programs can change. places: paths by target."""
+    """Makes the link to a volume. It may be in another volume, whose directories programs can change. places: paths by target."""
     outer = max((target for target in places if (volume.target + "/").startswith(target.rstrip("/") + "/")), key=len)
-    folder, name = os.path.split(os.path.relpath(volume.target, outer))
+    directory, name = os.path.split(os.path.relpath(volume.target, outer))
     source = os.path.join(volume.source, volume.sub_path) if volume.sub_path else volume.source
-    with open_beneath(places[outer], folder, make="folder") as above:
+    with open_beneath(places[outer], directory, make="directory") as above:
         try:
             os.symlink(source, name, dir_fd=above)
         except FileExistsError:
             if os.path.isdir(source) and not os.path.islink(f"{path_of(above)}/{name}"):
-                why = "without namespaces, a volume cannot hide a folder of another one"
+                why = "without namespaces, a volume cannot hide a directory of another one"
                 raise OSError(errno.EOPNOTSUPP, why, volume.target) from None
 
 
@@ -208,7 +206,7 @@ def _close_all(descriptors: Iterable[int]) -> None:
 
 
 def _adapt(program: Program, variables: dict[str, str]) -> Program:
-    """Changes a program to run without namespaces. A working folder that this machine lacks is taken from $POD_ROOT."""
-    folder = program.folder if os.path.isdir(program.folder) else variables["POD_ROOT"] + program.folder
+    """Changes a program to run without namespaces. A working directory that this machine lacks is taken from $POD_ROOT."""
+    directory = program.directory if os.path.isdir(program.directory) else variables["POD_ROOT"] + program.directory
     env = {**variables, **program.env}
-    return program._replace(user=0, group=0, volumes=None, files={}, folder=folder, env=env)
+    return program._replace(user=0, group=0, volumes=None, files={}, directory=directory, env=env)

@@ -27,11 +27,11 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from apiserver.nodes.runtimes.inside.keeper import MAX_MESSAGE_BYTES
-from apiserver.nodes.runtimes.inside.program import Program
 from apiserver.nodes.runtimes.requirements import search_path
+from apiserver.nodes.runtimes.sandbox.keeper import MAX_MESSAGE_BYTES
+from apiserver.nodes.runtimes.sandbox.program import Program
 from apiserver.protocols.forwarding import connect_socket
-from kvcluster.process.private_folder import private_paths, remove_folder
+from kvcluster.process.private_dir import private_paths, remove_dir
 
 POD_RANGE = IPv4Network("10.244.0.0/16")
 """The addresses of the bridge (the first one), of the pods and of the nodes."""
@@ -39,8 +39,8 @@ NODE_RANGE = IPv4Network("10.244.255.0/24")
 """The last addresses, for nodes. All nodes have one network, in which each has an address of its own."""
 MAX_REQUESTS = 32
 """Limit of concurrent requests to the keeper. Further ones wait in this process."""
-CODE_FOLDER = str(Path(__file__).resolve().parents[4])
-_INSIDE = f"import os, sys; sys.path.append({CODE_FOLDER!r}); from apiserver.nodes.runtimes.inside."
+CODE_DIR = str(Path(__file__).resolve().parents[4])
+_INSIDE = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
 _KEEPER = _INSIDE + "keeper import main; main()"
 _IN_USER_NAMESPACE = _INSIDE + "kernel import unshare_users; unshare_users(); os.execvp(sys.argv[1], sys.argv[1:])"
 _CAP_SYS_ADMIN = 21
@@ -48,7 +48,7 @@ _NEW_NAMESPACES = ["unshare", "--net", "--uts", "--ipc", "--pid", "--fork", "--k
 _OWN_MOUNTS = ["--mount", "--propagation=slave", "--mount-proc"]
 
 
-class NamespacesRefusedError(Exception):
+class NamespacesRejectedError(Exception):
     """This machine does not let this user create namespaces. The text is the system's error."""
 
 
@@ -106,7 +106,7 @@ class NodeNamespace:
     # Start and end ----------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Raises NamespacesRefusedError."""
+        """Raises NamespacesRejectedError."""
         self._requests, requests = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._sockets, sockets = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ready = self._expect_result()
@@ -121,7 +121,7 @@ class NodeNamespace:
                 )  # fmt: skip
             except FileNotFoundError as error:
                 await self.close()
-                raise NamespacesRefusedError("the program `unshare` is missing (package util-linux)") from error
+                raise NamespacesRejectedError("the program `unshare` is missing (package util-linux)") from error
         try:
             await ready
             await self._request("open_bridge", self.address, self.pod_range.prefixlen)
@@ -129,7 +129,7 @@ class NodeNamespace:
             assert self._keeper.stderr is not None
             await self.close()
             errors = (await self._keeper.stderr.read()).decode(errors="replace").strip()
-            raise NamespacesRefusedError(errors.rpartition("\n")[2] or str(error)) from error
+            raise NamespacesRejectedError(errors.rpartition("\n")[2] or str(error)) from error
 
     def _command(self) -> list[str]:
         user, python = self._user, [self._python, "-I", "-S", "-c"]
@@ -246,21 +246,21 @@ class NodeNamespace:
         if pod in self._addresses:
             self._returned_addresses.append(self._addresses.pop(pod))
 
-    async def mount_memory(self, folder: str, options: str, sub_path: str = "") -> str:
+    async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
         """See Runtime.mount_memory. Raises OSError."""
-        return str(await self._request("mount_memory", folder, options, sub_path))
+        return str(await self._request("mount_memory", directory, options, sub_path))
 
     async def resolve(self, volume: str, path: str) -> str:
         """Resolves the links in a path below a volume, as nodes that run images see it. Raises OSError if it leads out of it."""
         return str(await self._request("resolve", volume, path))
 
     async def bind(self, volume: str, sub_path: str, target: str) -> None:
-        """Mounts a file or folder of a volume at a new path, on nodes that run images. It ends when the path is deleted."""
+        """Mounts a file or directory of a volume at a new path, on nodes that run images. It ends when the path is deleted."""
         await self._request("bind", volume, sub_path, target)
 
-    async def remove_folder(self, path: str) -> None:
-        """Removes a folder. Containers of images may have written to it as users whose files only the node can remove."""
-        if not await asyncio.to_thread(remove_folder, path) and self._runs_images:
+    async def remove_dir(self, path: str) -> None:
+        """Removes a directory. Containers of images may have written to it as users whose files only the node can remove."""
+        if not await asyncio.to_thread(remove_dir, path) and self._runs_images:
             with contextlib.suppress(OSError, subprocess.CalledProcessError):
                 await self.run("rm", "-rf", "--", path)
 

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
-from apiserver.nodes.runtimes.inside.root_folder import Volume
 from apiserver.nodes.runtimes.interface import ContainerConfig, RuntimeFailure, SandboxConfig, short_name
 from apiserver.nodes.runtimes.node_network import Program
+from apiserver.nodes.runtimes.sandbox.rootfs import Volume
 
 _NGINX = """
 pid /run/nginx.pid;

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from apiserver.nodes.runtimes.inside.beneath import open_beneath
 from apiserver.nodes.runtimes.interface import (
     Attached,
     Container,
@@ -36,6 +35,7 @@ from apiserver.nodes.runtimes.node_network import (
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
 from apiserver.nodes.runtimes.process.programs import IMAGES, KnownImage, explain, find_image, make_program
 from apiserver.nodes.runtimes.process.streams import Ends, ProgramStreams
+from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath
 from kvcluster import __version__
 from kvcluster.process.tasks import Tasks
 from kvcluster.timing.clock import Clock, SystemClock
@@ -189,20 +189,20 @@ class ProcessRuntime:
             raise RuntimeFailure("", f'sandbox "{sandbox_id}" not found')
         return pod
 
-    async def mount_memory(self, folder: str, options: str, sub_path: str = "") -> str:
+    async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
         try:
-            return await self._node.mount_memory(folder, options, sub_path)
+            return await self._node.mount_memory(directory, options, sub_path)
         except OSError as error:
             raise RuntimeFailure("", f"volume in memory: {error.strerror}") from error
 
-    async def mount_image(self, image: str, folder: str, sub_path: str = "") -> str:
+    async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
         text = (
             f'on this node the image "{image}" is only a name, without files. Volumes of type image need --runtime cri'
         )
         raise RuntimeFailure("CreateContainerError", text)
 
-    async def remove_folder(self, path: str) -> None:
-        await self._node.remove_folder(path)
+    async def remove_dir(self, path: str) -> None:
+        await self._node.remove_dir(path)
 
     # Containers -------------------------------------------------------------------------------------------------------
 
@@ -225,11 +225,11 @@ class ProcessRuntime:
 
     async def _start(self, run: _Run) -> None:
         pod = self._pod(run.container.sandbox_id)
-        folder, sharing = pod.config.log_folder, self._find_target(run) or pod.holder
+        directory, sharing = pod.config.log_dir, self._find_target(run) or pod.holder
         started_s = self._clock.now_s()
         try:
-            run.log = ContainerLog(os.path.join(folder, run.config.log_path))
-            run.held = _hold_volumes(run.config, folder)
+            run.log = ContainerLog(os.path.join(directory, run.config.log_path))
+            run.held = _hold_volumes(run.config, directory)
             run.ends = Ends(terminal=run.config.tty, stdin=run.config.stdin, log=run.log)
             async with _opened(run.ends) as streams:
                 run.running = await self._node.start_program(
@@ -391,13 +391,13 @@ class ProcessRuntime:
         return {running[process]: Usage(*figures) for process, figures in used.items() if process in running}
 
 
-def _hold_volumes(config: ContainerConfig, folder: str) -> list[int]:
-    """Opens volumes in other file systems than `folder`.
+def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
+    """Opens volumes in other file systems than `directory`.
 
     So the machine cannot unmount them while the container runs. Without this, `umount` would succeed, but the container would
     keep the file system in use, and a memory stick would not be written.
     """
-    held, own = [], os.stat(folder).st_dev
+    held, own = [], os.stat(directory).st_dev
     for mount in config.mounts:
         with contextlib.suppress(OSError), open_beneath(mount.host_path, mount.sub_path) as found:
             if os.fstat(found).st_dev != own:

@@ -1,4 +1,4 @@
-"""ValidatingAdmissionPolicy (admissionregistration.k8s.io/v1): refuses writes by rules in CEL.
+"""ValidatingAdmissionPolicy (admissionregistration.k8s.io/v1): rejects writes by rules in CEL.
 
 Source: Kubernetes pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
 """

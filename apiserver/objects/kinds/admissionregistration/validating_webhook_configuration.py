@@ -1,4 +1,4 @@
-"""ValidatingWebhookConfiguration (admissionregistration.k8s.io/v1): servers that can refuse writes.
+"""ValidatingWebhookConfiguration (admissionregistration.k8s.io/v1): servers that can reject writes.
 
 Source: Kubernetes pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
 """

@@ -1,6 +1,6 @@
 """CustomResourceDefinition (apiextensions.k8s.io/v1): declares a custom kind, which the server then serves.
 
-The server sets the status: names and conditions (definition_status.py), and in storedVersions each version that has ever been the
+The server sets the status: names and conditions (crd_status.py), and in storedVersions each version that has ever been the
 storage version. A finalizer delays the deletion until all objects of the kind are deleted.
 
 The modules that check schemas and their expressions are imported only when they are needed, because most servers have no
@@ -17,7 +17,7 @@ from functools import lru_cache
 from typing import Any
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.apiextensions.definition_status import (
+from apiserver.objects.kinds.apiextensions.crd_status import (
     APPROVAL,
     DELETION_PENDING,
     FINALIZER,
@@ -130,7 +130,7 @@ def _storage_versions(definition: Object) -> list[str]:
 
 
 def _validate(definition: Object) -> list[Cause]:
-    from apiserver.objects.kinds.apiextensions.definition_spec import validate_spec
+    from apiserver.objects.kinds.apiextensions.crd_spec import validate_spec
 
     causes = validate_metadata(definition["metadata"], _check_name(definition), namespaced=False)
     causes += validate_spec(definition.get("spec") or {})
@@ -151,7 +151,7 @@ def _check_name(definition: Object) -> Any:
 
 
 def _validate_change(definition: Object, old: Object) -> Causes:
-    from apiserver.objects.kinds.apiextensions.definition_spec import (
+    from apiserver.objects.kinds.apiextensions.crd_spec import (
         validate_names,
         validate_spec,
         validate_spec_update,

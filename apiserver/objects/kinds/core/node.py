@@ -9,11 +9,11 @@ import re
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.amounts import any_name, resource_list, round_amounts
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, cidr, find_network, label_name, label_value
 from apiserver.objects.kinds.pod_template.placement import TAINT_EFFECTS
 from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource_lists import any_name, resource_list, round_amounts
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, column, part, table_of, wide
 from apiserver.objects.meta import Object, duplicate, forbidden, invalid
 

@@ -6,7 +6,6 @@ Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/r
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.amounts import round_amounts
 from apiserver.objects.kinds.core.persistent_volume_claim import (
     VOLUME_MODES,
     access_modes,
@@ -20,6 +19,7 @@ from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, optional, positive_quantity, unchanged
 from apiserver.objects.kinds.pod_template.volume_sources import PERSISTENT_SOURCES, validate_volume_source
 from apiserver.objects.kinds.pod_template.volumes import default_volume_source
+from apiserver.objects.kinds.resource_lists import round_amounts
 from apiserver.objects.kinds.selectors import node_selector, warn_of_node_term
 from apiserver.objects.kinds.strategy import first_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, slashed, table_of, wide

@@ -8,7 +8,6 @@ Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/r
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.amounts import round_amounts, warn_of_fractions
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -20,6 +19,7 @@ from apiserver.objects.kinds.fields import (
     quantity,
     unchanged,
 )
+from apiserver.objects.kinds.resource_lists import round_amounts, warn_of_fractions
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, part, table_of, wide

@@ -81,7 +81,7 @@ def _take_resources(spec: Object, new: Object) -> None:
 
 
 def _prepare_resize(pod: Object, old: Object) -> None:
-    """Does nothing if containers were added, removed or moved: validation will refuse that."""
+    """Does nothing if containers were added, removed or moved: validation will reject that."""
     if not any(_misplaced(pod["spec"], old["spec"])):
         _only(_take_resources)(pod, old)
 

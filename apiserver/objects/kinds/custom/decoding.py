@@ -49,7 +49,7 @@ def decode_custom(obj: Object, schema: Schema) -> list[str]:
 
 
 def repair_custom(obj: Object, schema: Schema) -> None:
-    """Like `decode_custom`, but for stored objects: metadata of embedded objects that is invalid is dropped, not refused."""
+    """Like `decode_custom`, but for stored objects: metadata of embedded objects that is invalid is dropped, not rejected."""
     prune(obj, schema, [], is_whole=True)
     drop_nulls(obj, schema)
     for _, inner in embedded(obj, schema):

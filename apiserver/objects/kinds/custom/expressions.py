@@ -120,7 +120,7 @@ class Expressions:
 
 
 def compile_rules(schema: Schema, *, is_whole: bool = True) -> Expressions:
-    """Compiles the rules of a schema. A rule that cannot be compiled refuses every value. is_whole: see `type_of`."""
+    """Compiles the rules of a schema. A rule that cannot be compiled rejects every value. is_whole: see `type_of`."""
     below: dict[str, Expressions] = {}
     for name, inner in _children(schema):
         if has_rules(inner):

@@ -98,7 +98,7 @@ def declare_custom(definition: Object) -> list[Resource]:
 
 
 def as_terminating(resources: list[Resource]) -> list[Resource]:
-    """The same resources, which refuse new objects. They have the same hub, so watches continue."""
+    """The same resources, which reject new objects. They have the same hub, so watches continue."""
     return [replace(resource, is_terminating=True) for resource in resources]
 
 

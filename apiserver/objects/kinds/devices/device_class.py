@@ -6,7 +6,6 @@ Source: Kubernetes pkg/apis/resource/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.amounts import is_extended_name
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.rules import (
     COMPILE_WEIGHT,
@@ -17,6 +16,7 @@ from apiserver.objects.kinds.devices.rules import (
     selectors,
     selectors_size,
 )
+from apiserver.objects.kinds.resource_lists import is_extended_name
 from apiserver.objects.kinds.strategy import default_spec
 from apiserver.objects.kinds.tables import ONLY_AGE, part
 from apiserver.objects.meta import Object, check_long_name, invalid, too_long

@@ -44,10 +44,10 @@ def _definitions() -> dict[str, Any]:
         return {}
     wanted = int(table()["kubernetes"].split(".")[1])
     found = {}
-    for folder in root.iterdir():
-        named = re.fullmatch(r"v1\.(\d+)\.\d+-local", folder.name)
+    for directory in root.iterdir():
+        named = re.fullmatch(r"v1\.(\d+)\.\d+-local", directory.name)
         if named:
-            found[abs(int(named[1]) - wanted)] = folder
+            found[abs(int(named[1]) - wanted)] = directory
     if not found:
         return {}
     read: dict[str, Any] = orjson.loads(found[min(found)].joinpath("_definitions.json").read_bytes())

@@ -13,7 +13,6 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.amounts import round_amounts, warn_of_fractions
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     PORT_RANGE,
@@ -39,6 +38,7 @@ from apiserver.objects.kinds.pod_template.probes import (
 )
 from apiserver.objects.kinds.pod_template.resources import validate_resources
 from apiserver.objects.kinds.pod_template.security import validate_container_context
+from apiserver.objects.kinds.resource_lists import round_amounts, warn_of_fractions
 from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
@@ -179,7 +179,7 @@ def _ephemeral(given: list[Object], path: str, pod: PodFacts, names: dict[str, N
 
 
 def trimmed_image(container: Object, path: str) -> list[Cause]:
-    """Refuses an image with spaces around it. Templates are not checked, because old ones may have such images."""
+    """Rejects an image with spaces around it. Templates are not checked, because old ones may have such images."""
     image = container.get("image", "")
     if image == image.strip():
         return []

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from decimal import Decimal
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.amounts import container_resource_name, resource_list, resource_name
 from apiserver.objects.kinds.fields import dns_label
+from apiserver.objects.kinds.resource_lists import container_resource_name, resource_list, resource_name
 from apiserver.objects.meta import (
     Object,
     ResultCache,

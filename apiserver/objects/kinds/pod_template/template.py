@@ -1,6 +1,6 @@
 """Defaults, rules and warnings for the spec of a pod, and for the template from which a workload creates its pods.
 
-The other modules of this folder have those for the larger parts of the spec.
+The other modules of this directory have those for the larger parts of the spec.
 
 Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
@@ -12,7 +12,6 @@ from itertools import chain
 from typing import Any
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.amounts import warn_of_fractions
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     MAX_INT32,
@@ -46,6 +45,7 @@ from apiserver.objects.kinds.pod_template.resources import validate_pod_resource
 from apiserver.objects.kinds.pod_template.security import host_namespaces, validate_pod_context, warn_of_profiles
 from apiserver.objects.kinds.pod_template.volumes import default_volume, validate_volumes, warn_of_volumes
 from apiserver.objects.kinds.pod_template.windows import validate_host_process, validate_os
+from apiserver.objects.kinds.resource_lists import warn_of_fractions
 from apiserver.objects.meta import (
     MAX_LABEL,
     Object,

@@ -37,7 +37,7 @@ def _containers(spec: Object, path: str) -> Iterator[tuple[Object, str]]:
 
 
 def validate_os(spec: Object, path: str) -> list[Cause]:
-    """Validates `os`, and refuses the fields that do not exist on that system."""
+    """Validates `os`, and rejects the fields that do not exist on that system."""
     name, where = spec["os"].get("name", ""), f"{path}.securityContext"
     causes = choice(name, f"{path}.os" if name else f"{path}.os.name", ("linux", "windows"))
     contexts = ((spec.get("securityContext") or {}, where), *_containers(spec, path))

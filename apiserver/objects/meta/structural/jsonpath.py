@@ -1,6 +1,6 @@
 """JSONPath as kubectl and the API server read it, for the paths of printer columns; and the paths of fields.
 
-Python's JSONPath libraries (python-jsonpath, jsonpath-ng) follow the standard, which refuses much that is in published
+Python's JSONPath libraries (python-jsonpath, jsonpath-ng) follow the standard, which rejects much that is in published
 CustomResourceDefinitions, such as escaped dots (.metadata.labels.app\\.kubernetes\\.io/name) and `[]`, the first item.
 
 .spec.replicas   .spec.*   .status.conditions[?(@.type=="Ready")].status

@@ -28,24 +28,24 @@ devices:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     (tmp_path / "gpus.yaml").write_text(GPUS)
     return tmp_path
 
 
-def test_a_device_brings_its_own_edits_and_those_of_its_file(folder: Path):
-    edits = find_edits(folder, ["example.com/gpu=gpu-0", "example.com/gpu=gpu-1", "example.com/gpu=gpu-0"])
+def test_a_device_brings_its_own_edits_and_those_of_its_file(directory: Path):
+    edits = find_edits(directory, ["example.com/gpu=gpu-0", "example.com/gpu=gpu-1", "example.com/gpu=gpu-0"])
     assert edits.env == [("LIBRARY", "/gpu"), ("GPU", "0")]
     assert edits.devices == [DeviceNode("/dev/null", "/dev/gpu0", "r")]
     assert edits.groups == [44]
     assert edits.mounts == [Mount("/opt/gpu", "/gpu", read_only=True)]
 
 
-def test_invalid_files_do_not_affect_others(folder: Path):
+def test_invalid_files_do_not_affect_others(directory: Path):
     for name, text in {"a.json": "{", "b.yaml": "kind: 5", "c.json": "[]", "d.txt": "", "e.yaml": "a\n---\nb"}.items():
-        (folder / name).write_text(text)
-    os.mkfifo(folder / "pipe.json")
-    assert find_edits(folder, ["example.com/gpu=gpu-0"]).devices
+        (directory / name).write_text(text)
+    os.mkfifo(directory / "pipe.json")
+    assert find_edits(directory, ["example.com/gpu=gpu-0"]).devices
 
 
 @pytest.mark.parametrize(
@@ -58,30 +58,30 @@ def test_invalid_files_do_not_affect_others(folder: Path):
         ({"kind": "example.com/nic", "containerEdits": {"deviceNodes": [{"path": "/a", "hostPath": 5}]}}, "hostPath"),
     ],
 )
-def test_the_error_for_an_unknown_device_names_invalid_files(folder: Path, spec, why):
-    (folder / "other.json").write_text(json.dumps(spec))
+def test_the_error_for_an_unknown_device_names_invalid_files(directory: Path, spec, why):
+    (directory / "other.json").write_text(json.dumps(spec))
     with pytest.raises(CdiError, match="unresolvable CDI devices example.com/nic=0") as error:
-        find_edits(folder, ["example.com/nic=0"])
+        find_edits(directory, ["example.com/nic=0"])
     assert why in str(error.value)
 
 
-def test_the_error_for_an_unknown_device_has_a_limited_length(folder: Path):
+def test_the_error_for_an_unknown_device_has_a_limited_length(directory: Path):
     for number in range(1000):
-        (folder / f"{number}.json").write_text("{")
+        (directory / f"{number}.json").write_text("{")
     with pytest.raises(CdiError) as error:
-        find_edits(folder, ["example.com/nic=0"])
+        find_edits(directory, ["example.com/nic=0"])
     assert len(str(error.value)) < 5000
 
 
-def test_a_device_in_two_files_is_refused(folder: Path):
-    (folder / "more.yaml").write_text(GPUS)
+def test_a_device_in_two_files_is_rejected(directory: Path):
+    (directory / "more.yaml").write_text(GPUS)
     with pytest.raises(CdiError, match=r"it is described in gpus.yaml and more.yaml"):
-        find_edits(folder, ["example.com/gpu=gpu-0"])
+        find_edits(directory, ["example.com/gpu=gpu-0"])
 
 
-def test_a_device_that_needs_more_than_a_node_can_do_is_refused(folder: Path):
-    (folder / "gpus.yaml").write_text(
+def test_a_device_that_needs_more_than_a_node_can_do_is_rejected(directory: Path):
+    (directory / "gpus.yaml").write_text(
         GPUS.replace("env: [GPU=0]", "netDevices: [{hostInterfaceName: eth1, name: rdma}]")
     )
     with pytest.raises(CdiError, match="this node does not support netDevices of CDI devices"):
-        find_edits(folder, ["example.com/gpu=gpu-0"])
+        find_edits(directory, ["example.com/gpu=gpu-0"])

@@ -38,7 +38,7 @@ def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes
 
 
 class ClaimDriver:
-    """A driver that prepares claims. node: the kubelet's folder.
+    """A driver that prepares claims. node: the kubelet's directory.
 
     calls     all calls so far, as "METHOD CLAIM …"
     statuses  what the kubelet has said about the registration
@@ -65,7 +65,7 @@ class ClaimDriver:
             f"/{package}/NodeUnprepareResources".encode(): Method(UNARY, self._unprepare),
             f"/{HEALTH}/NodeWatchResources".encode(): Method(SERVER_STREAM, self._watch_health),
         }
-        endpoint = f"/var/lib/kubelet/plugins/{self._socket}"  # as most drivers do, in a pod with this folder
+        endpoint = f"/var/lib/kubelet/plugins/{self._socket}"  # as most drivers do, in a pod with this directory
         versions = [self._version, HEALTH]
         info = pb.DriverInfo(type="DRAPlugin", name=self._name, endpoint=endpoint, supported_versions=versions)
         registration = registration_methods(info, self.statuses)
@@ -171,23 +171,23 @@ class DevicePlugin:
         self.calls: list[str] = []
         self.error = ""
         self.hangs = False
-        self._folder = node / "device-plugins"
+        self._directory = node / "device-plugins"
         self._healths = healths
         self._watchers: list[ServiceCall] = []
         self._stack = AsyncExitStack()
 
     async def start(self, socket: str = "disk.sock") -> None:
         """Listens and registers, when the kubelet's socket is there. Raises DriverError."""
-        while not (self._folder / "kubelet.sock").exists():  # noqa: ASYNC110 - a file has no event
+        while not (self._directory / "kubelet.sock").exists():  # noqa: ASYNC110 - a file has no event
             await asyncio.sleep(0)
-        await self._stack.enter_async_context(serve(self._folder / socket, self._methods()))
+        await self._stack.enter_async_context(serve(self._directory / socket, self._methods()))
         await self.register(socket)
 
     async def start_in_registry(self) -> None:
         """Listens where the kubelet looks for drivers of all types."""
         info = pb.DriverInfo(type="DevicePlugin", name="example.com/disk", supported_versions=["v1beta1"])
         methods = {**self._methods(), **registration_methods(info, self.calls)}
-        path = self._folder.parent / "plugins_registry" / "disk.sock"
+        path = self._directory.parent / "plugins_registry" / "disk.sock"
         await self._stack.enter_async_context(serve(path, methods))
 
     def _methods(self) -> dict[bytes, Method]:
@@ -203,7 +203,7 @@ class DevicePlugin:
     async def register(
         self, socket: str = "disk.sock", name: str = "example.com/disk", version: str = "v1beta1"
     ) -> None:
-        kubelet = DriverSocket(self._folder / "kubelet.sock", LoopClock())
+        kubelet = DriverSocket(self._directory / "kubelet.sock", LoopClock())
         request = pb.RegisterPlugin(version=version, endpoint=socket, resource_name=name)
         try:
             await kubelet.call("/v1beta1.Registration/Register", request, pb.DevicesEmpty, WAIT_S)

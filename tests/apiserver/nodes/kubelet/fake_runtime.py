@@ -17,7 +17,7 @@ from apiserver.nodes.runtimes import (
     SandboxConfig,
     Usage,
 )
-from kvcluster.process.private_folder import remove_folder
+from kvcluster.process.private_dir import remove_dir
 
 
 class FakeCommand:
@@ -129,16 +129,16 @@ class FakeRuntime:
     async def list_sandboxes(self) -> list[Sandbox]:
         return list(self.sandboxes.values())
 
-    async def mount_memory(self, folder: str, options: str, sub_path: str = "") -> str:
+    async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
         self._call("mount_memory", options)
         return sub_path
 
-    async def mount_image(self, image: str, folder: str, sub_path: str = "") -> str:
+    async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
         self._call("mount_image", image)
         return sub_path
 
-    async def remove_folder(self, path: str) -> None:
-        remove_folder(path)
+    async def remove_dir(self, path: str) -> None:
+        remove_dir(path)
 
     async def create_container(self, sandbox_id: str, config: ContainerConfig) -> str:
         self._call("create_container", config.name)

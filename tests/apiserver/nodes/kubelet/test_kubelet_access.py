@@ -13,7 +13,7 @@ import subprocess
 import aiohttp
 
 from apiserver import LocalCluster
-from tests.programs import kubectl_command, needs_nftables
+from tests.processes import kubectl_command, needs_nftables
 from tests.waiting import WAIT_S
 
 SERVER = "import http.server as s; s.test(s.SimpleHTTPRequestHandler, port=8080)"

@@ -238,7 +238,7 @@ async def test_a_driver_may_change_the_mode_of_its_socket(driver, clock, tmp_pat
     assert driver.statuses == ["registered"]
 
 
-async def test_a_driver_that_the_kubelet_does_not_understand_is_refused(tmp_path, start_kubelet, eventually):
+async def test_a_driver_that_the_kubelet_does_not_understand_is_rejected(tmp_path, start_kubelet, eventually):
     driver = ClaimDriver(tmp_path / "node/drivers", version="v2.DRAPlugin")
     await driver.start()
     await start_kubelet()
@@ -247,12 +247,12 @@ async def test_a_driver_that_the_kubelet_does_not_understand_is_refused(tmp_path
     await driver.stop()
 
 
-async def test_garbage_in_the_folder_of_drivers_stops_nobody(
+async def test_garbage_in_the_directory_of_drivers_stops_nobody(
     api, client, runtime, driver, tmp_path, start_kubelet, eventually
 ):
-    folder = tmp_path / "node/drivers/plugins_registry"
-    (folder / "notes.sock").write_text("not a socket")
-    (folder / "folder").mkdir()
+    directory = tmp_path / "node/drivers/plugins_registry"
+    (directory / "notes.sock").write_text("not a socket")
+    (directory / "directory").mkdir()
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -261,7 +261,7 @@ async def test_garbage_in_the_folder_of_drivers_stops_nobody(
 
     for name, reply in (("0-http", answer), ("1-silent", keep_silent)):
         garbage = socket.socket(socket.AF_UNIX)
-        with contextlib.chdir(folder):  # the path may have only 103 bytes
+        with contextlib.chdir(directory):  # the path may have only 103 bytes
             garbage.bind(name)
         await asyncio.start_unix_server(reply, sock=garbage)
     await start_kubelet()
@@ -269,10 +269,10 @@ async def test_garbage_in_the_folder_of_drivers_stops_nobody(
     await eventually(lambda: "running" in state_of(api), step_s=1)
 
 
-async def test_a_node_without_folders_for_drivers_runs_pods(api, client, tmp_path, start_kubelet, eventually):
+async def test_a_node_without_directories_for_drivers_runs_pods(api, client, tmp_path, start_kubelet, eventually):
     (tmp_path / "node/drivers").mkdir(parents=True)
     for name in ("plugins", "plugins_registry", "device-plugins", "pod-resources", "cdi"):
-        (tmp_path / "node/drivers" / name).write_text("a pod has replaced this folder")
+        (tmp_path / "node/drivers" / name).write_text("a pod has replaced this directory")
     await start_kubelet()
     await client.create("pods", pod())
     await eventually(lambda: "running" in state_of(api))

@@ -54,7 +54,7 @@ async def test_a_container_gets_devices_with_everything_that_it_needs(
     assert plugin.calls == ["allocate b", "start b"]
 
 
-async def test_a_pod_is_refused_if_its_devices_are_not_free(api, client, plugin, start_kubelet, eventually):
+async def test_a_pod_is_rejected_if_its_devices_are_not_free(api, client, plugin, start_kubelet, eventually):
     await start_kubelet()
     await plugin.start()
     await eventually(lambda: amounts(api) == ("3", "2"))
@@ -75,7 +75,7 @@ async def test_a_pod_is_refused_if_its_devices_are_not_free(api, client, plugin,
         ("", "code = DeadlineExceeded desc = no answer within 45 s"),
     ],
 )
-async def test_a_pod_is_refused_if_the_plugin_cannot_allocate(
+async def test_a_pod_is_rejected_if_the_plugin_cannot_allocate(
     api, client, plugin, start_kubelet, eventually, error, why
 ):
     await start_kubelet()
@@ -100,7 +100,7 @@ async def test_the_node_follows_the_health_of_devices(api, plugin, start_kubelet
     await eventually(lambda: amounts(api) == ("0", "0"), step_s=1)  # after five minutes
 
 
-async def test_a_report_that_the_api_server_refuses_is_repeated(api, plugin, start_kubelet, eventually):
+async def test_a_report_that_the_api_server_rejects_is_repeated(api, plugin, start_kubelet, eventually):
     await start_kubelet()
     api.fail("PATCH /api/v1/nodes/n1/status", StatusError(500, "InternalError", "busy"))
     await plugin.start()
@@ -226,7 +226,7 @@ async def test_monitoring_agents_can_ask_who_uses_which_device(
         ({"socket": "link.sock"}, "leads out of its volume"),
     ],
 )
-async def test_invalid_registrations_are_refused(plugin, tmp_path, start_kubelet, eventually, options, why):
+async def test_invalid_registrations_are_rejected(plugin, tmp_path, start_kubelet, eventually, options, why):
     await start_kubelet()
     await plugin.start()
     (tmp_path / "node/drivers/device-plugins/link.sock").symlink_to("/run/other.sock")

@@ -357,9 +357,7 @@ async def test_a_log_that_cannot_be_rotated_does_not_stop_the_kubelet(api, clien
     await start_kubelet(max_log_bytes=1)
     await client.create("pods", pod())
     await eventually(lambda: "running" in state_of(api))
-    log = Path(
-        next(iter(runtime.sandbox_configs.values())).log_folder, runtime.configs[runtime.find("web").id].log_path
-    )
+    log = Path(next(iter(runtime.sandbox_configs.values())).log_dir, runtime.configs[runtime.find("web").id].log_path)
     write_line(log)
     await eventually(lambda: "reopen_log web" in runtime.calls, step_s=1)
     await client.create("pods", pod("next"))
@@ -403,10 +401,10 @@ async def test_conditions_lose_their_reasons_although_answers_are_lost(
     send = api.request
 
     async def lose_answer(method: str, path: str, **more: Any) -> Any:
-        answer = await send(method, path, **more)
+        response = await send(method, path, **more)
         if path.endswith("shop/status") and not ready_condition(api).get("status") == "True":
             raise ServerUnreachableError("connection reset by peer")
-        return answer
+        return response
 
     monkeypatch.setattr(api, "request", lose_answer)
     await client.create("pods", pod(container={"image": "wbe:1"}))

@@ -16,7 +16,7 @@ from apiserver.cluster.machine import open_machine
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.nodes.runtimes import missing_packages
 from apiserver.nodes.runtimes.cri import ImageArchives
-from apiserver.nodes.runtimes.node_network import NamespacesRefusedError
+from apiserver.nodes.runtimes.node_network import NamespacesRejectedError
 from tests.apiserver.changes import until
 from tests.apiserver.nodes.kubelet.conftest import pod
 from tests.apiserver.nodes.runtimes.containers import write_busybox
@@ -37,20 +37,20 @@ async def kubelet(api, request, monkeypatch) -> AsyncIterator[Kubelet]:
     """A node that runs programs, with the system clock."""
     if request.param == "cri" and (missing := missing_packages("cri")):
         pytest.skip(f"not installed: {' '.join(missing)}")
-    folder = Path(tempfile.mkdtemp(prefix="kvcluster-test-"))
-    monkeypatch.setenv("XDG_DATA_HOME", str(folder))
+    directory = Path(tempfile.mkdtemp(prefix="kvcluster-test-"))
+    monkeypatch.setenv("XDG_DATA_HOME", str(directory))
     if request.param == "cri":
-        write_busybox(folder / "web.tar", "web:1")
-        ImageArchives().add(folder / "web.tar")
+        write_busybox(directory / "web.tar", "web:1")
+        ImageArchives().add(directory / "web.tar")
     async with AsyncExitStack() as stack:
-        stack.callback(shutil.rmtree, folder)
+        stack.callback(shutil.rmtree, directory)
         try:
             machine = await stack.enter_async_context(open_machine(request.param))
-        except NamespacesRefusedError as refused:
-            pytest.skip(f"this machine refuses namespaces: {refused}")
+        except NamespacesRejectedError as rejected:
+            pytest.skip(f"this machine rejects namespaces: {rejected}")
         address = await stack.enter_async_context(machine.network.node_address())
         runtime = await stack.enter_async_context(machine.open_runtime("n1", address))
-        kubelet = Kubelet(Client(api), runtime, NodeIdentity("n1", address), folder / "n1", LoopClock())
+        kubelet = Kubelet(Client(api), runtime, NodeIdentity("n1", address), directory / "n1", LoopClock())
         task = asyncio.create_task(kubelet.run())
         yield kubelet
         task.cancel()

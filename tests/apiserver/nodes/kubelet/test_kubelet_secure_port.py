@@ -21,7 +21,7 @@ from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, has_kubelet
 from kvcluster.security.pki import issue_client, make_authority
 from tests.apiserver.nodes.kubelet.fake_runtime import FakeRuntime
-from tests.programs import kubectl_command
+from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
 HOST, RBAC = "127.0.0.1", "rbac.authorization.k8s.io"
@@ -80,10 +80,10 @@ async def test_logs_commands_and_metrics_are_there_for_an_api_server_on_another_
 
 
 @asynccontextmanager
-async def running_kubelet(cluster: AsyncLocalCluster, folder: Path) -> AsyncIterator[str]:
+async def running_kubelet(cluster: AsyncLocalCluster, directory: Path) -> AsyncIterator[str]:
     """Runs the kubelet of a node n1 without pods. Returns the URL of its port."""
     clock = LoopClock()
-    kubelet = Kubelet(cluster.client(), FakeRuntime(clock), NodeIdentity("n1", "192.0.2.1", HOST), folder, clock)
+    kubelet = Kubelet(cluster.client(), FakeRuntime(clock), NodeIdentity("n1", "192.0.2.1", HOST), directory, clock)
     task = asyncio.create_task(kubelet.run())
     try:
         async with asyncio.timeout(WAIT_S):

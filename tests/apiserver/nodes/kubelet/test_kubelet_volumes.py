@@ -11,22 +11,22 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.errors import service_unavailable
-from apiserver.nodes.kubelet.atomic_folder import File, write_files
+from apiserver.nodes.kubelet.atomic_writer import File, write_files
 from apiserver.nodes.pods.volume_files import Sources
-from apiserver.nodes.runtimes import make_folder
+from apiserver.nodes.runtimes import make_dir
 from tests.apiserver.nodes.kubelet.conftest import event_messages, pod, state_of
 
 
 def test_all_files_of_a_volume_change_at_once(tmp_path: Path):
-    folder = tmp_path / "config"
-    assert write_files(folder, {"a": File(b"1"), "sub/b": File(b"2", 0o600)})
-    opened = (folder / "..data").resolve()
-    assert ((folder / "a").readlink(), (folder / "sub").readlink()) == (Path("..data/a"), Path("..data/sub"))
-    assert (folder / "sub/b").stat().st_mode & 0o777 == 0o600
-    assert not write_files(folder, {"a": File(b"1"), "sub/b": File(b"2", 0o600)})
-    assert write_files(folder, {"a": File(b"3"), "c": File(b"4")})
-    assert {path.name: path.read_bytes() for path in folder.glob("[a-z]*")} == {"a": b"3", "c": b"4"}
-    assert (opened != (folder / "..data").resolve(), opened.exists()) == (True, False)
+    directory = tmp_path / "config"
+    assert write_files(directory, {"a": File(b"1"), "sub/b": File(b"2", 0o600)})
+    opened = (directory / "..data").resolve()
+    assert ((directory / "a").readlink(), (directory / "sub").readlink()) == (Path("..data/a"), Path("..data/sub"))
+    assert (directory / "sub/b").stat().st_mode & 0o777 == 0o600
+    assert not write_files(directory, {"a": File(b"1"), "sub/b": File(b"2", 0o600)})
+    assert write_files(directory, {"a": File(b"3"), "c": File(b"4")})
+    assert {path.name: path.read_bytes() for path in directory.glob("[a-z]*")} == {"a": b"3", "c": b"4"}
+    assert (opened != (directory / "..data").resolve(), opened.exists()) == (True, False)
 
 
 def test_if_the_disk_is_full_the_old_files_stay(tmp_path: Path, monkeypatch):
@@ -39,7 +39,7 @@ def test_if_the_disk_is_full_the_old_files_stay(tmp_path: Path, monkeypatch):
     with pytest.raises(OSError):
         write_files(tmp_path, {"a": File(b"2")})
     assert (tmp_path / "a").read_bytes() == b"1"
-    assert len(list(tmp_path.iterdir())) == 3  # a, ..data and the folder that ..data links to
+    assert len(list(tmp_path.iterdir())) == 3  # a, ..data and the directory that ..data links to
 
 
 def test_a_sub_path_cannot_leave_its_volume(tmp_path: Path):
@@ -48,13 +48,13 @@ def test_a_sub_path_cannot_leave_its_volume(tmp_path: Path):
     volume.mkdir()
     (volume / "out").symlink_to(tmp_path)
     volume.chmod(0o777)
-    assert make_folder(str(volume), "a/b") == "a/b"
+    assert make_dir(str(volume), "a/b") == "a/b"
     assert (volume / "a/b").stat().st_mode & 0o777 == 0o777  # as in Kubernetes, its users can write to it
     (volume / "current").symlink_to("a")
-    assert make_folder(str(volume), "current/b") == "a/b"
+    assert make_dir(str(volume), "current/b") == "a/b"
     for path in ("out/secret", "../secret", "/etc"):
         with pytest.raises(PermissionError, match="leads out of its volume"):
-            make_folder(str(volume), path)
+            make_dir(str(volume), path)
 
 
 def mounted(runtime, name: str = "web") -> dict[str, Path]:
@@ -62,9 +62,9 @@ def mounted(runtime, name: str = "web") -> dict[str, Path]:
     return {each.container_path: Path(each.host_path) for each in runtime.configs[runtime.find(name).id].mounts}
 
 
-def texts(folder: Path) -> dict[str, str]:
-    """Maps the names of the files in a folder to their contents."""
-    return {path.name: path.read_text() for path in folder.glob("[a-z]*")}
+def texts(directory: Path) -> dict[str, str]:
+    """Maps the names of the files in a directory to their contents."""
+    return {path.name: path.read_text() for path in directory.glob("[a-z]*")}
 
 
 def volumes(*volumes: Object) -> Object:
@@ -131,7 +131,7 @@ async def test_images_are_volumes_that_containers_can_only_read(api, client, run
     await eventually(lambda: text in event_messages(api))
 
 
-async def test_recursive_read_only_mounts_are_refused(api, client, start_kubelet, eventually):
+async def test_recursive_read_only_mounts_are_rejected(api, client, start_kubelet, eventually):
     await start_kubelet()
     spec = volumes({"name": "data", "emptyDir": {}})
     spec["container"]["volumeMounts"][0] |= {"readOnly": True, "recursiveReadOnly": "Enabled"}
@@ -164,14 +164,14 @@ async def test_the_token_of_the_service_account_is_renewed(
     ]
     await client.create("pods", pod(**volumes({"name": "account", "projected": {"sources": sources}})))
     await eventually(lambda: "running" in state_of(api))
-    folder = mounted(runtime)["/account"]
-    first = texts(folder)
+    directory = mounted(runtime)["/account"]
+    first = texts(directory)
     assert (first["namespace"], first["token"].count(".")) == ("default", 2)
     clock.advance(2800)
     await settle()
-    assert texts(folder) == first
+    assert texts(directory) == first
     api.fail("serviceaccounts/default/token", service_unavailable("later"))
-    await eventually(lambda: texts(folder)["token"] != first["token"], step_s=10)
+    await eventually(lambda: texts(directory)["token"] != first["token"], step_s=10)
 
 
 @pytest.mark.parametrize(
@@ -201,7 +201,7 @@ async def test_the_group_of_a_pod_can_read_its_files(api, client, runtime, start
     assert (found.st_mode & 0o777, found.st_gid) == ((0o440, 2000) if os.getuid() == 0 else (0o444, os.getgid()))
 
 
-async def test_folders_of_the_node_can_be_mounted(api, client, runtime, start_kubelet, eventually, tmp_path):
+async def test_directories_of_the_node_can_be_mounted(api, client, runtime, start_kubelet, eventually, tmp_path):
     (tmp_path / "data").mkdir()
     await start_kubelet()
     host_path = {"name": "data", "hostPath": {"path": str(tmp_path / "data"), "type": "Directory"}}
@@ -213,26 +213,28 @@ async def test_folders_of_the_node_can_be_mounted(api, client, runtime, start_ku
     await client.create("pods", pod("pipe", **volumes(pipe)))
     text = f'volume "data" : hostPath type check failed: {tmp_path / "pipe"} is not a file'
     await eventually(lambda: any(text in message for message in event_messages(api)))
-    missing = {"name": "data", "hostPath": {"path": "/no/such/folder", "type": "Directory"}}
+    missing = {"name": "data", "hostPath": {"path": "/no/such/directory", "type": "Directory"}}
     await client.create("pods", pod("bad", **volumes(missing)))
-    text = 'MountVolume.SetUp failed for volume "data" : hostPath type check failed: /no/such/folder is not a directory'
+    text = (
+        'MountVolume.SetUp failed for volume "data" : hostPath type check failed: /no/such/directory is not a directory'
+    )
     await eventually(lambda: f"FailedMount: {text}" in event_messages(api))
 
 
 async def test_drivers_do_not_see_the_secrets_of_pods(api, client, runtime, start_kubelet, eventually):
-    """In their pods, the kubelet's folder contains only what is for drivers."""
+    """In their pods, the kubelet's directory contains only what is for drivers."""
     await start_kubelet()
     await client.create("pods", pod(**volumes({"name": "kubelet", "hostPath": {"path": "/var/lib/kubelet"}})))
     await eventually(lambda: "running" in state_of(api))
-    folder = mounted(runtime)["/kubelet"]
-    assert "plugins_registry" in os.listdir(folder)
-    assert not {"pods", "logs"} & set(os.listdir(folder))
+    directory = mounted(runtime)["/kubelet"]
+    assert "plugins_registry" in os.listdir(directory)
+    assert not {"pods", "logs"} & set(os.listdir(directory))
 
 
-async def test_containers_cannot_write_to_a_folder_that_the_kubelet_updates(
+async def test_containers_cannot_write_to_a_directory_that_the_kubelet_updates(
     runtime, start_kubelet, client, eventually, api
 ):
-    """A link in the place of a folder would lead the kubelet to other files of the machine."""
+    """A link in the place of a directory would lead the kubelet to other files of the machine."""
     await start_kubelet()
     field = {"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}
     own = [{"name": "about", "downwardAPI": {"items": [field]}}, {"name": "scratch", "emptyDir": {}}]
@@ -242,7 +244,7 @@ async def test_containers_cannot_write_to_a_folder_that_the_kubelet_updates(
     assert (mounts["/about"], mounts["/scratch"]) == (True, False)
 
 
-async def test_a_claim_mounts_the_folder_of_its_volume(api, client, runtime, start_kubelet, eventually, tmp_path):
+async def test_a_claim_mounts_the_directory_of_its_volume(api, client, runtime, start_kubelet, eventually, tmp_path):
     await start_kubelet()
     size = {"storage": "1Gi"}
     common = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}

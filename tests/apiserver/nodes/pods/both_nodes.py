@@ -24,7 +24,7 @@ from apiserver.nodes.simulated import Fleet
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
-from kvcluster.timing.steerable_clock import SteerableClock
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.servers import running
 from tests.waiting import WAIT_S
 
@@ -58,7 +58,7 @@ class Programs(ProcessRuntime):
     stubborn: the containers that have got TERM, and may ignore it until they are killed.
     """
 
-    def __init__(self, network: NodeNamespace, clock: SteerableClock) -> None:
+    def __init__(self, network: NodeNamespace, clock: VirtualClock) -> None:
         super().__init__(network, clock=clock)
         self.stubborn: set[str] = set()
         self._grace = clock.routine
@@ -82,7 +82,7 @@ class Programs(ProcessRuntime):
 class BothNodes:
     """client: for both namespaces."""
 
-    def __init__(self, client: Client, kubelet: Kubelet, runtime: Programs, clock: SteerableClock) -> None:
+    def __init__(self, client: Client, kubelet: Kubelet, runtime: Programs, clock: VirtualClock) -> None:
         self.client = client
         self._kubelet, self._runtime, self._clock = kubelet, runtime, clock
         self._began_s = clock.monotonic_s()
@@ -186,8 +186,8 @@ def _describe(pod: Object, events: list[Object]) -> Object:
 
 
 @asynccontextmanager
-async def open_nodes(clock: SteerableClock, folder: Path) -> AsyncIterator[BothNodes]:
-    """Raises NamespacesRefusedError if this machine cannot run programs in namespaces."""
+async def open_nodes(clock: VirtualClock, directory: Path) -> AsyncIterator[BothNodes]:
+    """Raises NamespacesRejectedError if this machine cannot run programs in namespaces."""
     async with AsyncExitStack() as stack:
         network = await open_namespace()
         stack.push_async_callback(network.close)
@@ -200,7 +200,7 @@ async def open_nodes(clock: SteerableClock, folder: Path) -> AsyncIterator[BothN
         server = await stack.enter_async_context(running(ApiServer(config, store.client(), clock)))
         client = Client(server.in_process_transport(shares_objects=True), clock=clock)
         identity = NodeIdentity(NODES["process"], network.address)
-        kubelet = Kubelet(client, runtime, identity, folder / "node", clock, capacity=CAPACITY)
+        kubelet = Kubelet(client, runtime, identity, directory / "node", clock, capacity=CAPACITY)
         fleet = Fleet(client, 1, clock, capacity=CAPACITY)
         tasks = [asyncio.create_task(kubelet.run()), asyncio.create_task(fleet.run())]
         try:

@@ -156,7 +156,7 @@ def sub_path(expression: str, value: str = "a") -> Object:
 
 
 NO_ROOT = {"runAsNonRoot": True}
-REFUSALS = {
+REJECTIONS = {
     "root-by-user": Life(pod(container(securityContext={**NO_ROOT, "runAsUser": 0}))),
     "root-by-image": Life(pod(securityContext=NO_ROOT)),
     "not-root": Life(pod(container(securityContext={"runAsUser": 1000}), securityContext=NO_ROOT)),
@@ -266,4 +266,4 @@ REST = {
     "gated": Life(pod(readinessGates=[{"conditionType": "example.com/open"}])),
 }
 
-OTHERS: Mapping[str, Life] = {**NEEDS, **REFUSALS, **ENDINGS, **REST}
+OTHERS: Mapping[str, Life] = {**NEEDS, **REJECTIONS, **ENDINGS, **REST}

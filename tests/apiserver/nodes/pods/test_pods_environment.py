@@ -228,14 +228,14 @@ def test_a_sub_path_with_variables_stays_in_its_volume(expression: str, found: s
     (None, "5", ""),
     (5, "", ""),
 ])  # fmt: skip
-def test_run_as_non_root_refuses_root(user: int | None, image_user: str, message: str):
+def test_run_as_non_root_rejects_root(user: int | None, image_user: str, message: str):
     context = {"runAsNonRoot": True, **({} if user is None else {"runAsUser": user})}
-    refusal = ""
+    rejection = ""
     try:
         check_user(POD, {"name": "c", "securityContext": context}, image_user)
     except RuntimeFailure as failure:
-        refusal = failure.message
-    assert refusal == (message and f'{message} (pod: "shop-0_prod(u1)", container: c)')
+        rejection = failure.message
+    assert rejection == (message and f'{message} (pod: "shop-0_prod(u1)", container: c)')
 
 
 @pytest.mark.parametrize(("image", "policy"), [

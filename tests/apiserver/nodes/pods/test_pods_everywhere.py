@@ -10,8 +10,8 @@ from random import Random
 import pytest
 
 from apiserver.client import Object, events
-from apiserver.nodes.runtimes.node_network import NamespacesRefusedError
-from kvcluster.timing.steerable_clock import SteerableClock
+from apiserver.nodes.runtimes.node_network import NamespacesRejectedError
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.nodes.pods.both_nodes import NODES, Life, open_nodes
 from tests.apiserver.nodes.pods.lives import OBJECTS, OTHERS, RESTARTS
 
@@ -36,10 +36,10 @@ def compare(simulated: Object, real: Object) -> Iterator[str]:
                 yield f"{pod}: {name}: {found[0]!r} on the simulated node, {found[1]!r} on the real one"
 
 
-async def play(clock: SteerableClock, folder: Path, lives: Mapping[str, Life]) -> list[str]:
+async def play(clock: VirtualClock, directory: Path, lives: Mapping[str, Life]) -> list[str]:
     """Returns the differences after SEEN_S."""
     found = []
-    async with open_nodes(clock, folder) as nodes:
+    async with open_nodes(clock, directory) as nodes:
         for namespace in NODES:
             await nodes.client.create("namespaces", {"metadata": {"name": namespace}})
             for resource, obj in OBJECTS:
@@ -57,10 +57,10 @@ def test_pods_live_alike_on_every_node(tmp_path, monkeypatch, count):
     """count: of the pods in RESTARTS, whose programs start most often."""
     lives = {name: RESTARTS[name] for name in Random(1).sample([*RESTARTS], count)} | OTHERS
     monkeypatch.setattr(events, "BURST", 10_000)  # otherwise the first three exceptions use up the limit
-    clock = SteerableClock("manual", 1_700_000_000.0)
+    clock = VirtualClock("manual", 1_700_000_000.0)
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         try:
             differences = runner.run(play(clock, tmp_path, lives))
-        except NamespacesRefusedError as refused:
-            pytest.skip(f"this machine refuses namespaces: {refused}")
+        except NamespacesRejectedError as rejected:
+            pytest.skip(f"this machine rejects namespaces: {rejected}")
     assert not differences, "\n".join(differences)

@@ -6,7 +6,7 @@ import threading
 from urllib.request import urlopen
 
 from apiserver import LocalCluster
-from tests.programs import needs_nftables
+from tests.processes import needs_nftables
 from tests.waiting import WAIT_S
 
 WEB = """

@@ -16,7 +16,7 @@ from apiserver.nodes.proxy import ServiceProxy
 from apiserver.nodes.proxy.service_proxy import BRIDGE_FILTER
 from apiserver.nodes.runtimes.node_network import NodeNamespace
 from tests.apiserver.changes import until
-from tests.programs import needs_nftables
+from tests.processes import needs_nftables
 from tests.waiting import WAIT_S
 
 

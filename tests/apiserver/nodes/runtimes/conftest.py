@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.nodes.runtimes import ContainerConfig, Mount, Runtime, SandboxConfig
-from apiserver.nodes.runtimes.node_network import NamespacesRefusedError, NodeNamespace
+from apiserver.nodes.runtimes.node_network import NamespacesRejectedError, NodeNamespace
 from apiserver.nodes.runtimes.process import ProcessRuntime
 from tests.apiserver.nodes.runtimes.containers import IMAGE, MACHINE, SharedContainerd, UnsupportedError, make_account
 
@@ -66,21 +66,21 @@ async def open_node(user: int) -> AsyncIterator[NodeNamespace]:
     namespace = NodeNamespace(user=user, python=find_python(user))
     try:
         await namespace.start()
-    except NamespacesRefusedError as refused:
-        pytest.skip(f"this machine refuses namespaces: {refused}")
+    except NamespacesRejectedError as rejected:
+        pytest.skip(f"this machine rejects namespaces: {rejected}")
     yield namespace
     await namespace.close()
 
 
 @pytest.fixture
 def shared(user: int) -> Iterator[Path]:
-    """A folder that the user of the node can write to."""
-    folder = Path(tempfile.mkdtemp(prefix="kvcluster-test-"))
-    folder.chmod(0o755)
+    """A directory that the user of the node can write to."""
+    directory = Path(tempfile.mkdtemp(prefix="kvcluster-test-"))
+    directory.chmod(0o755)
     if user != os.getuid():
-        os.chown(folder, user, user)
-    yield folder
-    shutil.rmtree(folder)
+        os.chown(directory, user, user)
+    yield directory
+    shutil.rmtree(directory)
 
 
 class Pods:
@@ -88,8 +88,8 @@ class Pods:
 
     image = "app:1"
 
-    def __init__(self, runtime: Runtime, folder: Path) -> None:
-        self.runtime, self.folder = runtime, folder
+    def __init__(self, runtime: Runtime, directory: Path) -> None:
+        self.runtime, self.directory = runtime, directory
         self._attempts = 0
         self._changes: asyncio.Queue[str] = asyncio.Queue()
         runtime.on_change = self._changes.put_nowait
@@ -97,7 +97,7 @@ class Pods:
     async def open(self, name: str = "web", **config) -> str:
         """Starts a pod without containers, and returns the id of its sandbox."""
         uid = secrets.token_hex(4)
-        sandbox = SandboxConfig(name, "default", uid, name, str(self.folder / name), **config)
+        sandbox = SandboxConfig(name, "default", uid, name, str(self.directory / name), **config)
         self.sandbox = await self.runtime.run_sandbox(sandbox)
         return self.sandbox.id
 
@@ -123,7 +123,7 @@ class Pods:
 
     def log(self, name: str = "c") -> list[str]:
         """The lines of a container's log, without their times."""
-        text = (self.folder / self.sandbox.name / name / "0.log").read_text()
+        text = (self.directory / self.sandbox.name / name / "0.log").read_text()
         return [line.partition(" ")[2] for line in text.splitlines()]
 
     async def output(self, *command: str, **config) -> list[str]:

@@ -16,9 +16,9 @@ from pathlib import Path
 from apiserver.nodes.runtimes import Mount
 from apiserver.nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives
 from apiserver.nodes.runtimes.cri.archives import write_archive, write_bare_image
-from apiserver.nodes.runtimes.inside import kernel
-from apiserver.nodes.runtimes.node_network import NamespacesRefusedError, NodeNamespace
+from apiserver.nodes.runtimes.node_network import NamespacesRejectedError, NodeNamespace
 from apiserver.nodes.runtimes.requirements import find_busybox, missing_packages
+from apiserver.nodes.runtimes.sandbox import kernel
 from kvcluster.process.loop_thread import LoopThread
 
 ACCOUNT = "kvcluster-test"
@@ -54,12 +54,12 @@ class SharedContainerd:
         if missing := missing_packages("cri"):
             raise UnsupportedError(f"Debian packages are not installed: {' '.join(missing)}")
         self._thread = LoopThread("containerd for tests")
-        self.folder = Path(tempfile.mkdtemp(prefix="kvcluster-test-"))
-        archives = ImageArchives(self.folder / "images")
-        write_bare_image(self.folder / "app.tar", IMAGE)
-        archives.add(self.folder / "app.tar")
+        self.directory = Path(tempfile.mkdtemp(prefix="kvcluster-test-"))
+        archives = ImageArchives(self.directory / "images")
+        write_bare_image(self.directory / "app.tar", IMAGE)
+        archives.add(self.directory / "app.tar")
         if user != os.getuid():
-            for path in (self.folder, *self.folder.rglob("*")):
+            for path in (self.directory, *self.directory.rglob("*")):
                 os.chown(path, user, user)
         self.node = NodeNamespace(runs_images=True, user=user, python=python)
         for method in (
@@ -68,19 +68,19 @@ class SharedContainerd:
             "mount_memory",
             "resolve",
             "bind",
-            "remove_folder",
+            "remove_dir",
         ):  # called in event loops of tests
             setattr(self.node, method, partial(self._thread.run_from_loop, getattr(self.node, method)))
-        self.containerd = Containerd(self.node, self.folder, self.folder, archives, is_rootless=user != 0)
+        self.containerd = Containerd(self.node, self.directory, self.directory, archives, is_rootless=user != 0)
         mount_image = partial(self._thread.run_from_loop, self.containerd.mount_image)
         setattr(self.containerd, "mount_image", mount_image)  # noqa: B010
         try:
             if os.getuid() == 0:
                 self._thread.run(_mount_below_var_lib)
             self._thread.run(self.node.start)
-        except NamespacesRefusedError as refused:
+        except NamespacesRejectedError as rejected:
             self.close()
-            raise UnsupportedError(f"this machine refuses namespaces: {refused}") from refused
+            raise UnsupportedError(f"this machine rejects namespaces: {rejected}") from rejected
         try:
             self._thread.run(self.containerd.start)
         except BaseException:
@@ -99,10 +99,10 @@ class SharedContainerd:
 
     def close(self) -> None:
         if self.node.is_running:
-            self._thread.run(lambda: self.node.run("rm", "-rf", str(self.folder / "root")))
+            self._thread.run(lambda: self.node.run("rm", "-rf", str(self.directory / "root")))
             self._thread.run(self.node.close)
         self._thread.stop()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
 
 def write_busybox(file: Path, name: str, command: Sequence[str] = ()) -> None:

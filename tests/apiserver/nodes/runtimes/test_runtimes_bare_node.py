@@ -1,4 +1,4 @@
-"""Pods as plain processes, on machines that refuse namespaces."""
+"""Pods as plain processes, on machines that reject namespaces."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from apiserver.nodes.runtimes import Mount, RuntimeFailure
-from apiserver.nodes.runtimes.inside import kernel
 from apiserver.nodes.runtimes.node_network import BareNode, open_node
+from apiserver.nodes.runtimes.sandbox import kernel
 from kvcluster import AsyncCluster
-from kvcluster.process.private_folder import PrivateFolder, write_private_file
+from kvcluster.process.private_dir import PrivateDir, write_private_file
 from tests.waiting import WAIT_S
 
 DAEMONS = """
@@ -62,10 +62,10 @@ async def test_variables_contain_the_paths_of_volumes_and_the_address(pods, tmp_
     await pods.open()
     script = "cat $POD_ROOT/etc/config/key; echo $POD_IP $HOST; pwd"
     lines = await pods.output(
-        "sh", "-c", script, mounts=[Mount(str(tmp_path), "/etc/config")], working_dir="/no/such/folder"
+        "sh", "-c", script, mounts=[Mount(str(tmp_path), "/etc/config")], working_dir="/no/such/directory"
     )
     assert lines[:2] == ["value", f"{pods.sandbox.ip} {pods.sandbox.ip}"]
-    assert lines[2].endswith("/no/such/folder")
+    assert lines[2].endswith("/no/such/directory")
 
 
 async def test_two_pods_can_use_the_same_port(pods):
@@ -83,8 +83,8 @@ async def test_programs_change_only_their_volumes_and_temporary_files(pods, tmp_
         (tmp_path / name / "letter").write_text("important")
     await pods.open()
     change = f"""
-        for folder in {tmp_path}/home $POD_ROOT/config $POD_ROOT/data $TMPDIR; do
-            echo changed > $folder/letter; echo new > $folder/new; rm -f $folder/letter; rmdir $folder
+        for directory in {tmp_path}/home $POD_ROOT/config $POD_ROOT/data $TMPDIR; do
+            echo changed > $directory/letter; echo new > $directory/new; rm -f $directory/letter; rmdir $directory
         done
         echo done > /dev/null; echo done
     """
@@ -114,7 +114,7 @@ async def test_programs_read_private_files_only_in_volumes_without_namespaces(po
     (tmp_path / "link").symlink_to("kubeconfig")
     (tmp_path / "letter").write_text("readable\n")
     await pods.open()
-    with PrivateFolder() as private:
+    with PrivateDir() as private:
         for name in ("token", "given"):
             write_private_file(Path(private, name), name)
         script = (
@@ -135,7 +135,7 @@ for leaves in (False, True):  # the connection to a child
         asking.sendall(b"GET /health HTTP/1.0\\r\\n\\r\\n")
         print(asking.recv(99)[:8].decode(), flush=True)
     except OSError:
-        print("refused", flush=True)
+        print("rejected", flush=True)
 """
 
 
@@ -147,16 +147,16 @@ async def test_programs_cannot_use_the_unix_sockets_of_a_cluster(pods, tmp_path)
         own = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
         assert (await own.communicate())[0].startswith(b"HTTP/1")
         await pods.open()
-        assert set(await pods.output(*command)) <= {"refused", ""}
+        assert set(await pods.output(*command)) <= {"rejected", ""}
 
 
-async def test_a_volume_that_cannot_hide_a_folder_of_the_user_is_refused(pods, tmp_path):
-    """Otherwise, the program would write to the user's folder instead."""
+async def test_a_volume_that_cannot_hide_a_directory_of_the_user_is_rejected(pods, tmp_path):
+    """Otherwise, the program would write to the user's directory instead."""
     for name in ("project/node_modules", "empty"):
         (tmp_path / name).mkdir(parents=True)
     volumes = [Mount(str(tmp_path / "project"), "/app"), Mount(str(tmp_path / "empty"), "/app/node_modules")]
     await pods.open()
-    with pytest.raises(RuntimeFailure, match="a volume cannot hide a folder of another one: /app/node_modules"):
+    with pytest.raises(RuntimeFailure, match="a volume cannot hide a directory of another one: /app/node_modules"):
         await pods.start("sh", "-c", "echo new > $POD_ROOT/app/node_modules/new", mounts=volumes[::-1])
     assert await pods.output("cat", "/dev/null", mounts=volumes[:1]) == []
 
@@ -164,8 +164,8 @@ async def test_a_volume_that_cannot_hide_a_folder_of_the_user_is_refused(pods, t
 async def test_temporary_files_end_with_their_container(pods):
     """A container that fails again and again would fill the disk."""
     await pods.open()
-    (folder,) = await pods.output("sh", "-c", "echo text > $TMPDIR/file; echo $POD_ROOT")
-    assert not os.access(folder, os.F_OK)
+    (directory,) = await pods.output("sh", "-c", "echo text > $TMPDIR/file; echo $POD_ROOT")
+    assert not os.access(directory, os.F_OK)
 
 
 async def test_programs_reach_no_terminals_and_devices_of_the_user(pods):
@@ -189,8 +189,8 @@ async def test_a_program_can_open_its_own_terminal(pods):
 async def test_programs_end_only_their_own_processes(pods):
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
     await pods.open()
-    end = f"sleep 1000 & kill $! && wait $!; echo $?; kill -9 {other.pid} || echo refused"
-    assert [line for line in await pods.output("sh", "-c", end) if "stderr" not in line] == ["143", "refused"]
+    end = f"sleep 1000 & kill $! && wait $!; echo $?; kill -9 {other.pid} || echo rejected"
+    assert [line for line in await pods.output("sh", "-c", end) if "stderr" not in line] == ["143", "rejected"]
     await other.communicate(b"")
     assert other.returncode == 0
 
@@ -218,7 +218,7 @@ for process in (other, own.pid, threading.get_native_id(), 0):
             change()
             print("changed", end=" ")
         except PermissionError:
-            print("refused", end=" ")
+            print("rejected", end=" ")
     print()
 for change in (
     lambda: os.setpriority(os.PRIO_USER, 0, 19),
@@ -228,7 +228,7 @@ for change in (
     try:
         change()
     except PermissionError:
-        print("refused")
+        print("rejected")
 own.kill()
 """
 
@@ -240,12 +240,12 @@ async def test_programs_change_the_limits_and_priorities_only_of_their_own_proce
     lines = await pods.output("python3", "-S", "-c", CHANGE_OTHERS, str(other.pid))
     await other.communicate(b"")
     each = 7
-    assert [line.split() for line in lines] == [["refused"] * each, *[["changed"] * each] * 3, *[["refused"]] * 3]
+    assert [line.split() for line in lines] == [["rejected"] * each, *[["changed"] * each] * 3, *[["rejected"]] * 3]
 
 
 ANSWERED_BY_ANOTHER = """
 import asyncio, threading
-from apiserver.nodes.runtimes.inside.system_calls import answer_calls, forbid_changing_others
+from apiserver.nodes.runtimes.sandbox.seccomp import answer_calls, forbid_changing_others
 from apiserver.nodes.runtimes.node_network import BareNode, Program, Streams
 async def main():
     node = BareNode()
@@ -286,7 +286,7 @@ async def test_a_command_ends_with_its_container(pods):
     await attached.close()
 
 
-async def test_plain_processes_are_used_where_namespaces_are_refused(tmp_path, monkeypatch):
+async def test_plain_processes_are_used_where_namespaces_are_rejected(tmp_path, monkeypatch):
     unshare = tmp_path / "unshare"
     unshare.write_text("#!/bin/sh\necho 'unshare: unshare failed: Operation not permitted' >&2; exit 1\n")
     unshare.chmod(0o755)

@@ -61,9 +61,9 @@ async def test_volumes_are_mounted_at_their_paths(pods, shared):
     script = """
         cat /etc/config/key /var/run/secrets/kubernetes.io/serviceaccount/key /usr/share/app/settings/one.conf /data/inside.conf
         echo kept > /data/new
-        touch /etc/config/new 2>/dev/null || echo refused
+        touch /etc/config/new 2>/dev/null || echo rejected
     """
-    assert await pods.output("sh", "-c", script, mounts=mounts) == ["value"] * 4 + ["refused"]
+    assert await pods.output("sh", "-c", script, mounts=mounts) == ["value"] * 4 + ["rejected"]
     assert (shared / "data/new").read_text() == "kept\n"
     assert not exist("/data", "/etc/config")
 
@@ -83,7 +83,7 @@ def key_of_session():
     """A key of the session in which the nodes were started, such as a Kerberos ticket."""
     exec(KEYS, calls := {})
     if (key := calls["add"](b"ticket")) < 0:
-        pytest.skip("this machine refuses keys")
+        pytest.skip("this machine rejects keys")
     yield
     assert calls["has"](b"ticket")
     calls["revoke"](key)
@@ -103,7 +103,7 @@ async def test_each_container_has_a_keyring_of_its_own(key_of_session, pods):
 
 @pytest.fixture
 def home(shared):
-    """A folder with a letter, and a volume "data" in it that every user can write to."""
+    """A directory with a letter, and a volume "data" in it that every user can write to."""
     (shared / "letter").write_text("mine")
     (shared / "data/part").mkdir(parents=True)
     (shared / "data/part/file").write_text("value\n")
@@ -120,7 +120,7 @@ async def test_a_part_of_a_volume_can_be_mounted(pods, home):
         "value",
     ]
     assert (home / "data/part/new").read_text() == "new\n"
-    assert [path.name for path in pods.folder.glob("web/.*")] == []
+    assert [path.name for path in pods.directory.glob("web/.*")] == []
 
 
 @pytest.mark.parametrize("part", ["part", "part/data"])
@@ -138,7 +138,7 @@ async def test_a_link_in_a_volume_does_not_lead_the_mounts_of_others_to_the_mach
     await pods.open()
     data, machine = Mount(str(home / "data"), "/data"), "/.machine" if variant[0] == "process" else ""
     await pods.end(await pods.start("ln", "-s", f"{machine}{home}", "/data/link", mounts=[data]))
-    inside = Mount(str(home / "data/part"), "/data/link/new/folder")
+    inside = Mount(str(home / "data/part"), "/data/link/new/directory")
     with suppress(RuntimeFailure):
         await pods.end(await pods.start("true", mounts=[data, inside]))
     assert sorted(os.listdir(home)) == ["data", "letter", *(["logs"] if variant[0] == "cri" else [])]
@@ -446,7 +446,7 @@ async def test_logs_have_the_format_of_cri(pods):
         "stdout F " + "0" * (20000 - 16384 - 1) + "1",
         "stdout P rest",
     ]
-    first = (pods.folder / "web/c/0.log").read_text().split(" ")[0]
+    first = (pods.directory / "web/c/0.log").read_text().split(" ")[0]
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?Z", first)
 
 
@@ -454,13 +454,13 @@ async def test_no_line_is_lost_when_the_log_is_rotated(pods):
     await pods.open()
     container = await pods.start("sh", "-c", "while read line; do echo $line; done", stdin=True)
     attached = await pods.runtime.attach(container)
-    log = pods.folder / "web/c/0.log"
+    log = pods.directory / "web/c/0.log"
     for number in range(5):
         await attached.write(f"{number}\n".encode())
         assert await attached.stdout.readline() == f"{number}\n".encode()
-        log.rename(pods.folder / f"old-{number}")
+        log.rename(pods.directory / f"old-{number}")
         await pods.runtime.reopen_log(container)
-    rotated = [(pods.folder / f"old-{number}").read_text() for number in range(5)]
+    rotated = [(pods.directory / f"old-{number}").read_text() for number in range(5)]
     assert [text.split(" ")[3] for text in rotated] == ["0\n", "1\n", "2\n", "3\n", "4\n"]
 
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from apiserver.nodes.runtimes import Mount, Security
-from apiserver.nodes.runtimes.node_network import NamespacesRefusedError, NodeNamespace
-from kvcluster.process.private_folder import keep_private
+from apiserver.nodes.runtimes.node_network import NamespacesRejectedError, NodeNamespace
+from kvcluster.process.private_dir import keep_private
 from tests.apiserver.nodes.runtimes.conftest import Pods, find_python, find_user
 
 MOUNTS = """
@@ -28,13 +28,13 @@ for layers in 1 2; do  # /srv: no further overlay can be above an overlay of an 
     mkdir -p /mnt/$layers/upper /mnt/$layers/work
     mount -t overlay overlay /srv -o lowerdir=/srv,upperdir=/mnt/$layers/upper,workdir=/mnt/$layers/work
 done
-mkdir -p /srv/folder/inner
+mkdir -p /srv/directory/inner
 cd /opt
-for folder in itself one/nas two/a/nas three/a/b/nas four/a/b/c/nas 'odd/a name, with: signs'; do
-    mkdir -p "$folder"
-    mount -t tmpfs nas "$folder"
+for directory in itself one/nas two/a/nas three/a/b/nas four/a/b/c/nas 'odd/a name, with: signs'; do
+    mkdir -p "$directory"
+    mount -t tmpfs nas "$directory"
 done
-mkdir -p plain file/folder
+mkdir -p plain file/directory
 find /opt /srv -type d -exec sh -c 'echo important > "$0/letter"' {} \\;
 touch file/mounted
 mount --bind plain/letter file/mounted
@@ -64,7 +64,7 @@ class Machine:
             self.enter += ["--user", "--preserve-credentials"]
         assert self._holder.stdout is not None and self._holder.stderr is not None
         if self._holder.stdout.readline() != "ready\n":
-            pytest.skip(f"this machine refuses mounts: {self._holder.stderr.read()}")
+            pytest.skip(f"this machine rejects mounts: {self._holder.stderr.read()}")
 
     def run(self, script: str) -> list[str]:
         command = [*self.enter, "sh", "-c", script]
@@ -105,8 +105,8 @@ async def node(machine: Machine, user: int) -> AsyncIterator[NodeOfMachine]:
 async def started(node: NodeOfMachine) -> AsyncIterator[NodeOfMachine]:
     try:
         await node.start()
-    except NamespacesRefusedError as refused:
-        pytest.skip(f"this machine refuses namespaces: {refused}")
+    except NamespacesRejectedError as rejected:
+        pytest.skip(f"this machine rejects namespaces: {rejected}")
     yield node
     await node.close()
 
@@ -128,7 +128,7 @@ async def test_programs_see_all_files_and_change_none(machine: Machine, pods: Po
 
 @pytest.fixture
 def home(machine: Machine, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The user's home folder. The folders above it belong to root."""
+    """The user's home directory. The directories above it belong to root."""
     path = "/opt/people/team/ada"
     owner = user if os.getuid() == 0 else 0
     machine.run(f"mkdir -p {path}; chown {owner}:{owner} {path}")
@@ -136,16 +136,19 @@ def home(machine: Machine, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
     return path
 
 
-async def test_programs_can_write_to_a_layer_above_the_home_folder(home: str, pods: Pods, machine: Machine):
+async def test_programs_can_write_to_a_layer_above_the_home_directory(home: str, pods: Pods, machine: Machine):
     await pods.open()
-    assert await pods.output("sh", "-c", "echo text > $HOME/file; mkdir $HOME/folder; ls $HOME") == ["file", "folder"]
+    assert await pods.output("sh", "-c", "echo text > $HOME/file; mkdir $HOME/directory; ls $HOME") == [
+        "file",
+        "directory",
+    ]
     assert machine.run(f"ls {home}") == []
 
 
 LISTEN = """
 import os, socket
 listening = []
-for path in ("/opt/one/socket", "/opt/plain/socket", "/srv/folder/socket"):
+for path in ("/opt/one/socket", "/opt/plain/socket", "/srv/directory/socket"):
     listening.append(socket.create_server(path, family=socket.AF_UNIX))
     os.chmod(path, 0o777)
 for path in ("/opt/one/pipe", "/opt/plain/pipe"):
@@ -157,11 +160,11 @@ input()
 """
 CONNECT = """
 import os, socket
-for folder in ("/opt/one", "/opt/plain", "/srv/folder", "/volume"):
-    for path in (folder + "/socket", "/.machine" + folder + "/socket"):
+for directory in ("/opt/one", "/opt/plain", "/srv/directory", "/volume"):
+    for path in (directory + "/socket", "/.machine" + directory + "/socket"):
         if socket.socket(socket.AF_UNIX).connect_ex(path) == 0:
             print("reached", path)
-    for path in (folder + "/pipe", "/.machine" + folder + "/pipe"):
+    for path in (directory + "/pipe", "/.machine" + directory + "/pipe"):
         try:
             os.open(path, os.O_WRONLY | os.O_NONBLOCK)
             print("reached", path)
@@ -191,27 +194,27 @@ cat /volume/secret
 async def test_programs_read_private_files_only_in_volumes(machine: Machine, pods: Pods, monkeypatch, tmp_path: Path):
     """Such as kubeconfigs, with which they could create pods that change everything."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    for path in ("plain/secret", "plain/secret-later", "plain/folder", "one/secret", "one/folder"):
+    for path in ("plain/secret", "plain/secret-later", "plain/directory", "one/secret", "one/directory"):
         keep_private(f"/opt/{path}")
     write = "cd /opt; for path in %s; do echo important > $path; chmod a+r $path; done"
-    machine.run("mkdir /opt/plain/folder /opt/one/folder")
-    machine.run(write % "plain/secret plain/folder/secret one/secret one/folder/secret")
+    machine.run("mkdir /opt/plain/directory /opt/one/directory")
+    machine.run(write % "plain/secret plain/directory/secret one/secret one/directory/secret")
     await pods.open()
-    container = await pods.start("sleep", "infinity", mounts=[Mount("/opt/plain/folder", "/volume", read_only=True)])
-    machine.run(write % "plain/secret-later plain/folder/secret-later one/folder/secret-later")
+    container = await pods.start("sleep", "infinity", mounts=[Mount("/opt/plain/directory", "/volume", read_only=True)])
+    machine.run(write % "plain/secret-later plain/directory/secret-later one/directory/secret-later")
     assert await read(pods, container, READ_ALL) == "important\n"
 
 
-async def test_volumes_can_be_below_folders_with_other_mounts(machine: Machine, pods: Pods, shared: Path):
+async def test_volumes_can_be_below_directories_with_other_mounts(machine: Machine, pods: Pods, shared: Path):
     (shared / "letter").write_text("from the volume")
     (shared / "letter").chmod(0o644)
     paths = [
         "/srv/new",
         "/opt/plain/new",
-        "/opt/one/new/folder",
+        "/opt/one/new/directory",
         "/opt/one/nas",
         "/opt/two/a/nas/new",
-        "/new/folder",
+        "/new/directory",
     ]
     script = (
         f"for path in {' '.join(paths)}; do cat $path/letter; echo; done; cat /opt/one/letter /opt/two/a/nas/letter"
@@ -233,8 +236,8 @@ async def test_programs_see_what_the_machine_mounts_and_unmounts(machine: Machin
         assert "/two/a/nas" in mounts and "/one/nas" not in mounts and "/mounted" not in mounts
 
     machine.run("mkdir /opt/one/stick; mount -t tmpfs stick /opt/one/stick; echo important > /opt/one/stick/letter")
-    for folder in ("/.machine/opt/one/stick", "/kept/one/stick"):
-        is_protected = f"until ! touch {folder}/letter; do :; done 2> /dev/null; cat {folder}/letter"
+    for directory in ("/.machine/opt/one/stick", "/kept/one/stick"):
+        is_protected = f"until ! touch {directory}/letter; do :; done 2> /dev/null; cat {directory}/letter"
         assert await read(pods, container, is_protected) == "important\n"
 
 
@@ -290,7 +293,7 @@ async def test_a_node_for_images_releases_what_the_machine_unmounts():
 
 OLD_KERNEL = """
 import errno, os
-from apiserver.nodes.runtimes.inside import kernel, root_folder
+from apiserver.nodes.runtimes.sandbox import kernel, rootfs
 kernel._MOUNT_SETATTR = -1
 mount = kernel.mount
 def mount_without_overlays(source, target, kind="", flags=0, options=""):
@@ -299,7 +302,7 @@ def mount_without_overlays(source, target, kind="", flags=0, options=""):
     mount(source, target, kind, flags, options)
 kernel.mount = mount_without_overlays
 os.chdir("/opt")
-root_folder.change_root([], {})
+rootfs.change_root([], {})
 print(open("/opt/plain/letter").read().strip())
 for path in ("/opt/plain/letter", "/.machine/opt/plain/letter", "/opt/one/nas/letter", "/sys/new", "/tmp/new"):
     try:
@@ -315,7 +318,7 @@ def test_files_are_protected_without_overlays_and_new_system_calls(machine: Mach
     command = [*machine.enter, "unshare", "--map-root-user", "--mount", "--pid", "--fork", "--mount-proc"]
     ended = subprocess.run([*command, sys.executable, "-c", OLD_KERNEL], capture_output=True, text=True)
     if "unshare failed" in ended.stderr:
-        pytest.skip(f"this machine refuses namespaces: {ended.stderr[-200:]}")
+        pytest.skip(f"this machine rejects namespaces: {ended.stderr[-200:]}")
     lines = ended.stdout.splitlines()
     assert (lines[:1], lines[-1:]) == (["important"], ["can write /tmp/new"]), ended.stderr
     assert len(lines) == 6 and all("Read-only file system" in line for line in lines[1:-1]), lines
@@ -328,17 +331,17 @@ from apiserver.nodes.runtimes import Mount
 from apiserver.nodes.runtimes.node_network import NodeNamespace
 from apiserver.nodes.runtimes.process import ProcessRuntime
 from tests.apiserver.nodes.runtimes.conftest import Pods
-async def main(folder):
-    (folder / "stick").mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "stick", folder / "stick"], check=True)
+async def main(directory):
+    (directory / "stick").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "stick", directory / "stick"], check=True)
     node = NodeNamespace()
     await node.start()
-    pods = Pods(ProcessRuntime(node), folder)
+    pods = Pods(ProcessRuntime(node), directory)
     await pods.open()
-    container = await pods.start("sleep", "infinity", mounts=[Mount(str(folder / "stick"), "/data")])
-    print(subprocess.run(["umount", folder / "stick"], capture_output=True, text=True).stderr)
+    container = await pods.start("sleep", "infinity", mounts=[Mount(str(directory / "stick"), "/data")])
+    print(subprocess.run(["umount", directory / "stick"], capture_output=True, text=True).stderr)
     await pods.runtime.stop_container(container, 0)
-    subprocess.run(["umount", folder / "stick"], check=True)
+    subprocess.run(["umount", directory / "stick"], check=True)
     await node.close()
 asyncio.run(main(Path(sys.argv[1])))
 """
@@ -347,8 +350,8 @@ asyncio.run(main(Path(sys.argv[1])))
 def test_a_file_system_cannot_be_unmounted_while_it_is_a_volume(tmp_path: Path):
     command = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"])]
     ended = subprocess.run([*command, sys.executable, "-c", UNMOUNT, tmp_path], capture_output=True, text=True)
-    if "NamespacesRefusedError" in ended.stderr or "unshare failed" in ended.stderr:
-        pytest.skip(f"this machine refuses namespaces: {ended.stderr[-200:]}")
+    if "NamespacesRejectedError" in ended.stderr or "unshare failed" in ended.stderr:
+        pytest.skip(f"this machine rejects namespaces: {ended.stderr[-200:]}")
     assert "target is busy" in ended.stdout and ended.returncode == 0, ended.stderr
 
 

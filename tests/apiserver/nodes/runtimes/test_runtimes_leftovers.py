@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.programs import run_process
+from tests.processes import run_process
 
 OWNER = """
 import asyncio, signal
@@ -33,9 +33,9 @@ def test_programs_end_with_their_node(node: str, end: str):
     command = [sys.executable, "-c", OWNER.format(node=node)]
     with run_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True) as owner:
         if owner.stdout.readline() != b"ready\n":
-            refusal = owner.stderr.read().decode()
-            assert "NamespacesRefusedError" in refusal, refusal
-            pytest.skip(f"this machine refuses namespaces: {refusal[-200:]}")
+            rejection = owner.stderr.read().decode()
+            assert "NamespacesRejectedError" in rejection, rejection
+            pytest.skip(f"this machine rejects namespaces: {rejection[-200:]}")
         if end == "kill -9":
             os.kill(owner.pid, signal.SIGKILL)
         else:

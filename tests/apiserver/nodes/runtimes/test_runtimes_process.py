@@ -20,7 +20,7 @@ from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 
-async def test_volumes_in_memory_end_with_their_folder_and_hide_nothing_from_other_pods(pods, node, user, shared):
+async def test_volumes_in_memory_end_with_their_directory_and_hide_nothing_from_other_pods(pods, node, user, shared):
     """Other mounts of the machine would make the files beside them read-only."""
     (shared / "cache").mkdir()
     await node.mount_memory(str(shared / "cache"), "size=1m")
@@ -52,12 +52,12 @@ async def test_root_can_give_files_to_any_user(pods, user):
         cd /tmp; echo text > file; mkdir copy
         tar --create --owner=:7 --group=:8 file | tar --extract --directory=copy
         stat --format '%u %g' copy/file; chown 9 copy/file; chgrp 10 copy; stat --format '%u %g' copy/file copy
-        chown 9 missing 2>/dev/null || echo refused
+        chown 9 missing 2>/dev/null || echo rejected
     """
     owners = ["7 8", "9 8", "0 10"] if user == 0 else ["0 0"] * 3
-    assert await pods.output("sh", "-c", script) == [*owners, "refused"], "there were errors"
-    refused = await pods.output("sh", "-c", "cd /tmp; touch file; chown 9 file || echo no", security=Security(user=5))
-    assert refused[-1] == "no"
+    assert await pods.output("sh", "-c", script) == [*owners, "rejected"], "there were errors"
+    rejected = await pods.output("sh", "-c", "cd /tmp; touch file; chown 9 file || echo no", security=Security(user=5))
+    assert rejected[-1] == "no"
 
 
 async def test_pods_of_several_nodes_can_use_the_same_host_port(node, tmp_path):
@@ -89,10 +89,10 @@ async def test_containers_can_share_their_processes(pods, node):
 
 
 async def test_a_pod_without_its_first_process_is_removed(pods, node, monkeypatch):
-    async def refuse(*_, **__):
+    async def reject(*_, **__):
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
-    monkeypatch.setattr(node, "start_program", refuse)
+    monkeypatch.setattr(node, "start_program", reject)
     with pytest.raises(RuntimeFailure, match="first process"):
         await pods.open(shares_processes=True)
     assert await pods.runtime.list_sandboxes() == []
@@ -113,8 +113,8 @@ async def test_files_that_a_container_writes_count_as_its_memory(pods):
     limits = Limits(memory_bytes=32 << 20)
     small = await pods.start("sh", "-c", write % ("/tmp/new", 8), name="small", limits=limits)
     large = [
-        await pods.start("sh", "-c", write % (f"/{folder}/new", 64), name=folder, limits=limits)
-        for folder in ("usr", "run", "dev/shm")
+        await pods.start("sh", "-c", write % (f"/{directory}/new", 64), name=directory, limits=limits)
+        for directory in ("usr", "run", "dev/shm")
     ]
     assert [(await pods.end(container)).reason for container in large] == ["OOMKilled"] * 3
     assert 8 << 20 < (await pods.runtime.stats())[small].memory_bytes < 32 << 20

@@ -10,8 +10,8 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.nodes.runtimes import requirements
-from apiserver.nodes.runtimes.inside import kernel
 from apiserver.nodes.runtimes.node_network import BareNode, open_node
+from apiserver.nodes.runtimes.sandbox import kernel
 
 LOADED, INTERPRETER = 1, 3
 """Kinds of a program's segments. The second one names a dynamic linker."""
@@ -26,9 +26,9 @@ def write_program(file: Path, *segments: int) -> None:
     file.chmod(0o755)
 
 
-def missing(folder: Path) -> str:
-    """The packages that containers need, if all programs and network plugins of this machine are in this folder."""
-    return " ".join(requirements.missing_packages("cri", str(folder), [str(folder)]))
+def missing(directory: Path) -> str:
+    """The packages that containers need, if all programs and network plugins of this machine are in this directory."""
+    return " ".join(requirements.missing_packages("cri", str(directory), [str(directory)]))
 
 
 def test_all_missing_packages_are_named_at_once(tmp_path):
@@ -51,7 +51,7 @@ def test_a_busybox_that_needs_libraries_is_not_enough(tmp_path):
 
 @pytest.fixture
 def programs(tmp_path, monkeypatch) -> Path:
-    """The only folder in PATH. It is empty."""
+    """The only directory in PATH. It is empty."""
     monkeypatch.setenv("PATH", str(tmp_path))
     return tmp_path
 
@@ -72,12 +72,12 @@ def test_a_machine_that_cannot_protect_its_files_runs_no_programs_as_pods(progra
     monkeypatch.setattr(kernel, "can_restrict_writing", lambda: False)
     (programs / "unshare").write_text("#!/bin/sh\nexit 1\n")
     (programs / "unshare").chmod(0o755)
-    with pytest.raises(ValueError, match="pods could change your files on this machine: it refuses namespaces"):
+    with pytest.raises(ValueError, match="pods could change your files on this machine: it rejects namespaces"):
         LocalCluster(nodes=1, runtime="process")
 
 
 async def test_programs_run_as_pods_without_nftables_but_have_no_services(programs, monkeypatch):
-    monkeypatch.setattr(requirements, "SYSTEM_FOLDERS", "")
+    monkeypatch.setattr(requirements, "SYSTEM_DIRS", "")
     (programs / "unshare").symlink_to("/usr/bin/unshare")
     node = await open_node()
     await node.close()

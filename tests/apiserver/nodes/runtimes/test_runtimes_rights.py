@@ -73,11 +73,11 @@ async def test_files_of_all_users_of_a_container_are_removed(pods, shared):
     write = "mkdir /data/own && echo text > /data/own/file"
     await pods.output("sh", "-c", write, security=Security(user=1000), mounts=[Mount(str(shared / "data"), "/data")])
     assert (shared / "data/own/file").exists()
-    await pods.runtime.remove_folder(str(shared / "data"))
+    await pods.runtime.remove_dir(str(shared / "data"))
     assert not (shared / "data").exists()
 
 
-async def test_users_of_its_own_are_refused_unless_the_pod_has_them(pods, user):
+async def test_users_of_its_own_are_rejected_unless_the_pod_has_them(pods, user):
     """containerd 1.6 cannot give them to a pod. A node without root has them for all of its pods."""
     if user == 0:
         with pytest.raises(RuntimeFailure, match="runtime does not support user namespaces"):

@@ -16,7 +16,7 @@ from tests.apiserver.nodes.runtimes.conftest import open_node
 
 REACH = """
 import ctypes, fcntl, os, socket, sys, time
-folder, key, name, port, process = sys.argv[1:]
+directory, key, name, port, process = sys.argv[1:]
 def connect(family, address):
     socket.socket(family).connect(address)
 def trace():
@@ -28,7 +28,7 @@ def find_memory():
 for what, reach in {
     "the time": lambda: time.clock_settime(time.CLOCK_REALTIME, time.time()),
     "the name of the machine": lambda: socket.sethostname(socket.gethostname()),
-    "a named pipe": lambda: os.write(os.open(folder + "/pipe", os.O_WRONLY | os.O_NONBLOCK), b"typed"),
+    "a named pipe": lambda: os.write(os.open(directory + "/pipe", os.O_WRONLY | os.O_NONBLOCK), b"typed"),
     "an abstract socket": lambda: connect(socket.AF_UNIX, chr(0) + name),
     "a port of 127.0.0.1": lambda: connect(socket.AF_INET, ("127.0.0.1", int(port))),
     "System V memory": find_memory,
@@ -41,7 +41,7 @@ for what, reach in {
         print(what)
     except OSError:
         pass
-lock = open(folder + "/file")
+lock = open(directory + "/file")
 fcntl.flock(lock, fcntl.LOCK_EX)
 print("ready", flush=True)
 time.sleep(1000)

@@ -11,11 +11,11 @@ import pytest
 import uvloop
 
 from apiserver.nodes.runtimes import PortMapping, RuntimeFailure
-from apiserver.nodes.runtimes.inside.program import send_terminal
 from apiserver.nodes.runtimes.node_network import BareNode, HostPorts
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
 from apiserver.nodes.runtimes.process.streams import Ends
-from tests.programs import run_process
+from apiserver.nodes.runtimes.sandbox.program import send_terminal
+from tests.processes import run_process
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
@@ -71,8 +71,8 @@ def test_programs_do_not_inherit_the_terminal_of_the_cluster(node, tmp_path):
     command = [sys.executable, "-c", SHOW_FILES.format(node=node), str(tmp_path / "files")]
     with run_process(command, stdin=terminal, stdout=terminal, stderr=subprocess.PIPE, start_new_session=True) as owner:
         errors = owner.stderr.read().decode()
-    if "NamespacesRefusedError" in errors:
-        pytest.skip(f"this machine refuses namespaces: {errors[-200:]}")
+    if "NamespacesRejectedError" in errors:
+        pytest.skip(f"this machine rejects namespaces: {errors[-200:]}")
     os.close(terminal)
     os.close(end)
     files = (tmp_path / "files").read_text()

@@ -12,7 +12,7 @@ import pytest
 from kubernetes.stream import stream
 
 from apiserver.cluster import LocalCluster
-from tests.programs import kubectl_command, run_process
+from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
 PODS = """
@@ -114,7 +114,7 @@ def test_large_and_binary_data_pass_unchanged(kube):
     assert subprocess.run(command, input=data, capture_output=True, timeout=WAIT_S).stdout == data
 
 
-def test_a_command_without_a_function_is_refused(kube, kubectl):
+def test_a_command_without_a_function_is_rejected(kube, kubectl):
     assert "unless a function answers it: PodSelection.on_exec" in kubectl("exec", "db", "--", "ls").stderr
     kube.pods().on_exec(lambda *_: None)
     assert "it has to return text, or (exit code, stdout, stderr), not None" in kubectl("exec", "db", "--", "ls").stderr

@@ -122,7 +122,7 @@ async def test_a_node_gets_other_devices(fleet, api):
         await node.devices("h200")
     with pytest.raises(StatusError, match="Not A Driver"):
         await node.devices(OWN.replace("fpga.example.com", "Not A Driver"))
-    assert [*devices(api)] == ["fpga-0", "fpga-1"], "the refused devices have replaced the others"
+    assert [*devices(api)] == ["fpga-0", "fpga-1"], "the rejected devices have replaced the others"
 
 
 async def test_a_busy_server_gets_the_devices_later(fleet, api, eventually):
@@ -194,7 +194,7 @@ async def test_a_device_among_many_can_fail(fleet, api):
     assert pool(api) == (1, 3)
 
 
-async def test_a_taint_that_the_server_refuses_is_forgotten(fleet, api):
+async def test_a_taint_that_the_server_rejects_is_forgotten(fleet, api):
     node = (await fleet(1, devices=DeviceSource("h100"))).node("node-0")
     with pytest.raises(StatusError, match="must be no more than 63|must consist of alphanumeric|Invalid value"):
         await node.device("gpu-0").fail("not a key!:NoExecute")
@@ -246,7 +246,7 @@ async def test_a_node_that_starts_with_other_devices_has_only_these(fleet, clien
     assert devices(api).keys() == {"fpga-0", "fpga-1", "mine"}
 
 
-async def test_refused_devices_delete_nothing(fleet, api):
+async def test_rejected_devices_delete_nothing(fleet, api):
     node = (await fleet(1, devices=DeviceSource("h100-mig"))).node("node-0")
     with pytest.raises(StatusError, match="Not A Driver"):
         await node.devices(["h100", OWN.replace("fpga.example.com", "Not A Driver")])

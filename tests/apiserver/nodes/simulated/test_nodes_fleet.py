@@ -292,7 +292,7 @@ async def test_a_restarted_node_repairs_the_readiness_of_its_pods(fleet, client,
     await eventually(lambda: is_ready(api.one("pods", "p")))
 
 
-async def test_registration_is_repeated_unless_the_server_refuses_it(client, api, clock, eventually):
+async def test_registration_is_repeated_unless_the_server_rejects_it(client, api, clock, eventually):
     api.fail("POST /api/v1/nodes", service_unavailable("starting"), times=5)
     nodes = Fleet(client, 2, clock=clock)
     task = asyncio.create_task(nodes.run())
@@ -300,12 +300,12 @@ async def test_registration_is_repeated_unless_the_server_refuses_it(client, api
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
     api.fail("POST /api/v1/nodes", unauthorized())
-    with pytest.raises(ExceptionGroup) as refused:
+    with pytest.raises(ExceptionGroup) as rejected:
         await Fleet(client, 1, clock=clock).run()
-    assert refused.group_contains(StatusError, match="Unauthorized")
+    assert rejected.group_contains(StatusError, match="Unauthorized")
 
 
-def test_too_many_nodes_are_refused(client):
+def test_too_many_nodes_are_rejected(client):
     with pytest.raises(ValueError, match="is 40000; it must be between 0 and 32768"):
         Fleet(client, 40_000)
 

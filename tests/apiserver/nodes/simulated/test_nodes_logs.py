@@ -46,7 +46,7 @@ async def lines(client: Client, **options) -> list[str]:
         return [line async for line in client.logs("p", "default", **options)]
 
 
-async def refusal(client: Client, **options) -> tuple[int, str]:
+async def rejection(client: Client, **options) -> tuple[int, str]:
     with pytest.raises(StatusError) as caught:
         await lines(client, **options)
     return caught.value.code, caught.value.message
@@ -78,8 +78,8 @@ async def test_a_followed_log_continues_until_the_container_ends(client):
 async def test_a_pod_with_several_containers_needs_a_container_name(client):
     await add_pod(client, "a", "b")
     text = "a container name must be specified for pod p, choose one of: [a b]"
-    assert await refusal(client) == (400, text)
-    assert await refusal(client, container="x") == (400, "container x is not valid for pod p")
+    assert await rejection(client) == (400, text)
+    assert await rejection(client, container="x") == (400, "container x is not valid for pod p")
     assert await lines(client, container="b") == ["b started"]
 
 
@@ -89,10 +89,10 @@ async def test_a_container_that_has_not_started_has_no_log(client):
     await client.delete("pods", "p", "default")
     await add_pod(client, phase="", annotations={"nodes.kvcluster/simulate": "hold"})
     await changed(client, "pods", "p", lambda pod: pod["status"].get("containerStatuses"))
-    assert await refusal(client) == (400, 'container "c" in pod "p" is waiting to start: ContainerCreating')
+    assert await rejection(client) == (400, 'container "c" in pod "p" is waiting to start: ContainerCreating')
     await client.patch("pods", "p", {"metadata": {"annotations": None}}, "default")
     await wait_for_phase(client, "Running")
-    assert await refusal(client, previous=True) == (400, 'previous terminated container "c" in pod "p" not found')
+    assert await rejection(client, previous=True) == (400, 'previous terminated container "c" in pod "p" not found')
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ async def test_a_container_that_has_not_started_has_no_log(client):
         ),
     ],
 )
-async def test_options_out_of_range_are_refused(client, query, message):
+async def test_options_out_of_range_are_rejected(client, query, message):
     await add_pod(client)
     path = "/api/v1/namespaces/default/pods/p/log"
     response = await client.transport.request("GET", path, query=list(query.items()))
@@ -128,7 +128,7 @@ async def test_a_log_can_be_limited_by_size_and_time(client):
     assert await read(sinceSeconds="3600") == f"{STARTED}\n"
 
 
-async def test_attach_and_port_forward_are_refused(client):
+async def test_attach_and_port_forward_are_rejected(client):
     await add_pod(client)
     for name in ("attach", "portforward"):
         with pytest.raises(StatusError) as caught:
@@ -164,7 +164,7 @@ async def test_a_node_cannot_direct_the_api_server_to_other_sockets(client, flee
     patch = {"metadata": {"annotations": {"nodes.kvcluster/kubelet-socket": path}}}
     await client.patch("nodes", "node-0", patch)
     await client.patch_status("nodes", "node-0", {"status": {"addresses": None}})
-    code, text = await refusal(client)
+    code, text = await rejection(client)
     assert code == 500 and "no preferred addresses found" in text
 
 
@@ -180,7 +180,7 @@ async def test_a_node_cannot_direct_the_api_server_to_other_sockets(client, flee
         {"container": "\x00"},
     ],
 )
-async def test_invalid_log_requests_are_refused(client, query):
+async def test_invalid_log_requests_are_rejected(client, query):
     await add_pod(client)
     response = await client.transport.request("GET", "/api/v1/namespaces/default/pods/p/log", query=list(query.items()))
     assert 400 <= response.status < 500, response.body

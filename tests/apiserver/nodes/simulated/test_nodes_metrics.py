@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from apiserver import LocalCluster
-from tests.programs import kubectl_command
+from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
 PODS = """

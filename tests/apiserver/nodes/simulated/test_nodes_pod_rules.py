@@ -245,7 +245,7 @@ async def test_an_invalid_annotation_is_reported_as_an_event(fleet, client, api,
 
 
 @pytest.mark.parametrize("error", [service_unavailable("later"), forbidden("", "pods", "web-0", "a policy")])
-async def test_a_status_that_the_server_refuses_is_not_written_again_at_once(fleet, client, api, settle, error):
+async def test_a_status_that_the_server_rejects_is_not_written_again_at_once(fleet, client, api, settle, error):
     nodes = await fleet(1)
     nodes.pods("app=web").hold()
     api.fail("pods/web-0/status", error, times=10_000)
@@ -280,7 +280,7 @@ async def test_rules_still_apply_after_their_node_has_recovered(fleet, client, p
     await eventually(lambda: pod("healthy") == RUNNING and pod()[2] > 3, step_s=0.5)
 
 
-async def test_invalid_arguments_are_refused(fleet):
+async def test_invalid_arguments_are_rejected(fleet):
     nodes = await fleet(1)
     with pytest.raises(ValueError, match="label selector 'app in web'"):
         nodes.pods("app in web")

@@ -43,9 +43,9 @@ async def test_errors_in_a_file_name_the_rule(fleet, tmp_path, text, message):
     nodes = await fleet(0)
     file = tmp_path / "rules.yaml"
     file.write_text(text)
-    with pytest.raises(ValueError) as refused:
+    with pytest.raises(ValueError) as rejected:
         add_rules(file, nodes.pods)
-    assert str(refused.value).startswith(f"{file}: ") and message in str(refused.value)
+    assert str(rejected.value).startswith(f"{file}: ") and message in str(rejected.value)
 
 
 async def test_a_missing_file_is_named(fleet):

@@ -63,8 +63,8 @@ class Process:
 class FakeKubelet:
     """Serves the paths of a kubelet that use streams. started: its programs. heard: lines that were sent to its port."""
 
-    def __init__(self, folder: Path) -> None:
-        self.path = folder / "kubelet.sock"
+    def __init__(self, directory: Path) -> None:
+        self.path = directory / "kubelet.sock"
         self.started: list[Process] = []
         self.has_started = threading.Event()
         self.heard: queue.SimpleQueue[bytes] = queue.SimpleQueue()

@@ -20,7 +20,7 @@ from kr8s.asyncio.objects import Pod
 from kubernetes.stream import portforward, stream
 
 from apiserver.cluster import LocalCluster
-from tests.programs import find_program, run_process
+from tests.processes import find_program, run_process
 from tests.waiting import WAIT_S
 
 KUBECTLS = [path for path in map(find_program, ("kubectl", "kubectl-1.20")) if path]

@@ -1,4 +1,4 @@
-"""SPDY connections: frames that client and server exchange, and data that is refused."""
+"""SPDY connections: frames that client and server exchange, and data that is rejected."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def test_pings_are_answered():
         (struct.pack(">II", 1, MAX_FRAME_BYTES + 1), "a frame of 1048577 bytes"),
     ],
 )
-def test_invalid_data_is_refused(data: bytes, reason: str):
+def test_invalid_data_is_rejected(data: bytes, reason: str):
     with pytest.raises(SpdyError, match=reason):
         list(SpdyConnection().receive(data))
 

@@ -112,7 +112,7 @@ def test_a_port_gets_what_has_arrived_before_the_client_hangs_up(kube, kubelet):
 
 
 @pytest.mark.parametrize("path", ["exec?command=id&stdout=1", "portforward?ports=80"])
-def test_unknown_subprotocols_are_refused(kube, path):
+def test_unknown_subprotocols_are_rejected(kube, path):
     with pytest.raises(
         WebSocketBadStatusException, match="403 Forbidden.*does not speak.*: v9.channel.k8s.io; it knows "
     ):

@@ -1,7 +1,7 @@
 """The hooks of all kinds, compared with recorded responses of kube-apiserver 1.36.2.
 
 In testdata/golden_defaults.json, it created minimal objects and returned them with defaults.
-In testdata/golden_refusals.json, it rejected invalid objects with errors.
+In testdata/golden_rejections.json, it rejected invalid objects with errors.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.apiserver.objects.kinds.cases import GOLDEN_DEFAULTS
 DATA = Path(__file__).parent / "testdata"
 
 
-REFUSALS = json.loads((DATA / "golden_refusals.json").read_text())["interactions"]
+REJECTIONS = json.loads((DATA / "golden_rejections.json").read_text())["interactions"]
 
 
 def _params(interactions: list[Any]) -> list[Any]:
@@ -166,7 +166,7 @@ def test_defaults_equal_those_of_kubernetes(interaction: dict[str, Any]):
     assert made == expected
 
 
-@pytest.mark.parametrize("interaction", _params(REFUSALS))
+@pytest.mark.parametrize("interaction", _params(REJECTIONS))
 def test_errors_equal_those_of_kubernetes(interaction: dict[str, Any]):
     with pytest.raises(StatusError) as caught:
         _create(interaction)

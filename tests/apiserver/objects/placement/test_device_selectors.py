@@ -69,10 +69,10 @@ def test_a_value_that_is_no_list_is_named():
         ("gpu == 1", "undeclared reference to 'gpu'"),
     ],
 )
-def test_a_wrong_selector_is_refused_when_it_is_compiled(expression, problem):
-    with pytest.raises(ValueError, match="bool|compilation") as refusal:
+def test_a_wrong_selector_is_rejected_when_it_is_compiled(expression, problem):
+    with pytest.raises(ValueError, match="bool|compilation") as rejection:
         device_selector(expression)
-    assert problem in str(refusal.value)
+    assert problem in str(rejection.value)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from apiserver.scheduler.devices import AllocationError
 from tests.apiserver.scheduler.devices.cluster import Cluster, Object, claim, device, pool, request
 
-REFUSED = "cannot allocate all claims"
+REJECTED = "cannot allocate all claims"
 
 
 def slice_of(number: int, *devices: Object | str, **fields: Any) -> Object:
@@ -65,13 +65,13 @@ def test_only_the_newest_generation_counts():
 
 def test_devices_that_a_newer_generation_moved_to_another_node_are_gone():
     cluster = Cluster(slice_of(1, "old", resourceSliceCount=2), slice_of(2, "new", generation=2, node="b"))
-    assert cluster.names(claim(request())) == REFUSED
-    assert cluster.names(claim(request("r", 0))) == REFUSED
+    assert cluster.names(claim(request())) == REJECTED
+    assert cluster.names(claim(request("r", 0))) == REJECTED
 
 
 def test_nothing_is_allocated_from_a_pool_whose_slices_are_missing():
     cluster = Cluster(slice_of(1, "a", resourceSliceCount=2))
-    assert cluster.names(claim(request())) == REFUSED
+    assert cluster.names(claim(request())) == REJECTED
     text = "^claim default/c, request r: asks for all devices, but resource pool gpu.example.com/a is currently being updated$"
     with pytest.raises(AllocationError, match=text):
         cluster.find(claim(request("r", 0)))
@@ -87,11 +87,11 @@ def test_an_invalid_pool_is_named_only_if_nothing_else_fits():
 
 def test_changes_of_slices_take_effect_at_once():
     cluster = Cluster(pool("a"))
-    assert cluster.names(claim(request("r", 2))) == REFUSED
+    assert cluster.names(claim(request("r", 2))) == REJECTED
     cluster.inventory.set_slice(pool("a", "b"))
     assert cluster.names(claim(request("r", 2))) == ["a", "b"]
     cluster.inventory.remove_slice("gpu.example.com-a")
-    assert cluster.names(claim(request("r", 1, adminAccess=True))) == REFUSED
+    assert cluster.names(claim(request("r", 1, adminAccess=True))) == REJECTED
 
 
 @pytest.mark.parametrize(("effect", "found"), [("NoSchedule", ["b"]), ("NoExecute", ["b"]), ("None", ["a"])])
@@ -106,7 +106,7 @@ def test_rules_taint_devices_until_they_are_removed():
     cluster = Cluster(pool("a", "b"))
     rule = {"deviceSelector": {"device": "a"}, "taint": {"key": "broken", "effect": "NoExecute"}}
     cluster.inventory.set_rule({"metadata": {"name": "rule"}, "spec": rule})
-    assert cluster.names(claim(request("r", 2))) == REFUSED
+    assert cluster.names(claim(request("r", 2))) == REJECTED
     assert cluster.names(claim(request())) == ["b"]
     cluster.inventory.remove_rule("rule")
     assert cluster.names(claim(request())) == ["a"]

@@ -13,7 +13,7 @@ from apiserver.scheduler.devices import (
     DeviceInventory,
     DeviceNeeds,
     DevicesInUse,
-    Refusal,
+    Rejection,
     allocate,
 )
 from tests.apiserver.scheduler.devices import reference
@@ -211,7 +211,7 @@ class Comparison:
         except AllocationError as error:
             assert expected == "error" or "timed out" in str(error)  # the reference has no limit
             return None
-        if isinstance(found, Refusal):
+        if isinstance(found, Rejection):
             assert expected == found.reason
             return None
         allocations = found.allocations(self.new_uid)

@@ -16,7 +16,7 @@ from tests.apiserver.scheduler.devices.cluster import (
     request,
 )
 
-REFUSED = "cannot allocate all claims"
+REJECTED = "cannot allocate all claims"
 NUMA = "gpu.example.com/numa"
 
 
@@ -27,7 +27,7 @@ def model(name: str) -> str:
 def test_devices_are_taken_in_the_order_of_the_slice_until_none_is_left():
     cluster = Cluster(pool("z", "b", "c"))
     assert cluster.names(claim(request(number=2))) == ["z", "b"]
-    assert cluster.names(claim(request(number=2))) == REFUSED
+    assert cluster.names(claim(request(number=2))) == REJECTED
     assert cluster.names(claim(request())) == ["c"]
 
 
@@ -35,7 +35,7 @@ def test_a_device_is_free_again_when_its_claim_is_gone():
     cluster = Cluster(pool("a"))
     first = claim(request())
     assert cluster.names(first) == ["a"]
-    assert cluster.names(claim(request())) == REFUSED
+    assert cluster.names(claim(request())) == REJECTED
     cluster.in_use.remove(first["metadata"]["uid"])
     assert cluster.names(claim(request())) == ["a"]
 
@@ -44,7 +44,7 @@ def test_selectors_of_class_and_request_have_to_match():
     slices = pool(device("a", {"model": "small"}), device("b", {"model": "large"}), device("c", {"model": "large"}))
     cluster = Cluster(slices, classes=(device_class("large", model("large")),))
     assert cluster.names(claim(request("r", 1, model("small")))) == ["a"]
-    assert cluster.names(claim(request("r", 1, model("small"), deviceClassName="large"))) == REFUSED
+    assert cluster.names(claim(request("r", 1, model("small"), deviceClassName="large"))) == REJECTED
     assert cluster.names(claim(request("r", 2, deviceClassName="large"))) == ["b", "c"]
 
 
@@ -89,15 +89,15 @@ def test_earlier_requests_give_way_to_later_ones():
 def test_claims_of_one_pod_are_allocated_together_or_not_at_all():
     cluster = Cluster(pool(device("a", {"model": "large"}), device("b", {"model": "small"})))
     large = claim(request("r", 1, model("large")))
-    assert cluster.names(claim(request()), large, claim(request())) == REFUSED
+    assert cluster.names(claim(request()), large, claim(request())) == REJECTED
     assert cluster.names(claim(request()), large) == ["b", "a"]
 
 
 def test_all_devices_means_each_that_matches():
     cluster = Cluster(pool(device("a", {"model": "x"}), device("b", {"model": "y"}), device("c", {"model": "x"})))
-    assert cluster.names(claim(request("r", 0, model("z")))) == REFUSED
+    assert cluster.names(claim(request("r", 0, model("z")))) == REJECTED
     assert cluster.names(claim(request("r", 0, model("x")))) == ["a", "c"]
-    assert cluster.names(claim(request("r", 0))) == REFUSED
+    assert cluster.names(claim(request("r", 0))) == REJECTED
 
 
 def test_the_first_alternative_that_fits_is_chosen():
@@ -108,7 +108,7 @@ def test_the_first_alternative_that_fits_is_chosen():
         scores.append(cluster.find(claim(wanted)).score)
         assert cluster.names(claim(wanted)) == names
     assert scores == [7, 6]
-    assert cluster.names(claim(wanted)) == REFUSED
+    assert cluster.names(claim(wanted)) == REJECTED
 
 
 def test_a_later_request_can_cause_a_worse_alternative():
@@ -122,7 +122,7 @@ def test_devices_can_be_required_to_have_the_same_attribute():
     devices = [device(f"d{number}", {"numa": number % 2}) for number in range(4)]
     cluster = Cluster(pool(*devices, "without"))
     same = [{"matchAttribute": NUMA}]
-    assert cluster.names(claim(request("r", 3), constraints=same)) == REFUSED
+    assert cluster.names(claim(request("r", 3), constraints=same)) == REJECTED
     assert cluster.names(claim(request("r", 2), constraints=same)) == ["d0", "d2"]
     assert cluster.names(claim(request("r"), request("s"), constraints=same)) == ["d1", "d3"]
 
@@ -202,7 +202,7 @@ def test_groups_that_are_too_small_are_noticed_at_once():
     for number in range(10):
         assert len(cluster.names(claim(request("r", 30), constraints=same))) == 30, number
         assert len(cluster.names(claim(request("r", 30), constraints=same))) == 30, number
-    assert cluster.names(claim(request("r", 13), constraints=same)) == REFUSED
+    assert cluster.names(claim(request("r", 13), constraints=same)) == REJECTED
     assert len(cluster.names(claim(request("r", 12), constraints=same))) == 12
 
 
@@ -210,4 +210,4 @@ def test_equal_requests_are_not_tried_in_every_order():
     devices = [device(f"d{number}", {"numa": number % 2}) for number in range(16)]
     requests = [request(f"r{number}") for number in range(9)]
     same = [{"matchAttribute": NUMA}]
-    assert Cluster(pool(*devices)).names(claim(*requests, constraints=same)) == REFUSED
+    assert Cluster(pool(*devices)).names(claim(*requests, constraints=same)) == REJECTED

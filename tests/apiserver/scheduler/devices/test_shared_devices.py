@@ -9,7 +9,7 @@ import pytest
 from apiserver.scheduler.devices import AllocationError
 from tests.apiserver.scheduler.devices.cluster import Cluster, Object, claim, device, pool, request
 
-REFUSED = "cannot allocate all claims"
+REJECTED = "cannot allocate all claims"
 
 
 def partition(name: str, size: str, **fields: Any) -> Object:
@@ -50,14 +50,14 @@ def test_partitions_are_allocated_while_the_counters_suffice(counters_on: str):
     cluster = Cluster(*partitions(*devices, counters_on=counters_on))
     half = 'device.driver == "gpu.example.com"'
     assert cluster.names(claim(request("r", 2, half))) == ["half-0", "half-1"]
-    assert cluster.names(claim(request())) == REFUSED
+    assert cluster.names(claim(request())) == REJECTED
 
 
 def test_counters_are_free_again_with_the_device():
     cluster = Cluster(*partitions(partition("whole", "80Gi"), partition("half", "40Gi")))
     first = claim(request())
     assert cluster.names(first) == ["whole"]
-    assert cluster.names(claim(request())) == REFUSED
+    assert cluster.names(claim(request())) == REJECTED
     cluster.in_use.remove(first["metadata"]["uid"])
     assert cluster.names(claim(request())) == ["whole"]
 
@@ -71,7 +71,7 @@ def test_nothing_uses_counters_of_a_pool_that_has_less_than_is_in_use():
     assert cluster.names(claim(request())) == ["whole"]
     less = {"name": "gpu-0", "counters": {**sizes, "memory": {"value": "40Gi"}}}
     cluster.inventory.set_slice({**counters, "spec": {**counters["spec"], "sharedCounters": [less]}})
-    assert cluster.names(claim(request())) == REFUSED
+    assert cluster.names(claim(request())) == REJECTED
 
 
 def test_a_pool_with_unknown_counters_is_invalid():
@@ -98,19 +98,19 @@ def test_claims_share_a_device_until_its_capacity_is_consumed():
     results = [allocation["devices"]["results"][0] for allocation in (first, second)]
     assert [each["consumedCapacity"] for each in results] == [{"memory": "50Gi"}, {"memory": "30Gi"}]
     assert results[0]["shareID"] != results[1]["shareID"]
-    assert cluster.allocate(wants("1")) == REFUSED
+    assert cluster.allocate(wants("1")) == REJECTED
 
 
 def test_requests_of_one_pod_share_a_device_too():
     parts = [request(name, capacity={"requests": {"memory": "40Gi"}}) for name in "abc"]
-    assert Cluster(shared("80Gi")).names(claim(*parts)) == REFUSED
+    assert Cluster(shared("80Gi")).names(claim(*parts)) == REJECTED
     assert Cluster(shared("80Gi")).names(claim(*parts[:2])) == ["gpu", "gpu"]
 
 
 def test_a_device_without_the_requested_capacity_does_not_fit():
     cluster = Cluster(pool("none", device("small", memory="40Gi"), device("large", memory="80Gi")))
     assert cluster.names(wants("50Gi")) == ["large"]
-    assert cluster.names(wants("50Gi")) == REFUSED
+    assert cluster.names(wants("50Gi")) == REJECTED
 
 
 STEPS = {"min": "10Gi", "max": "40Gi", "step": "5Gi"}
@@ -123,10 +123,10 @@ FRACTIONS = {"min": "200m", "max": "1", "step": "100m"}
         ({}, None, "80Gi"),
         ({"default": "8Gi"}, None, "8Gi"),
         ({"default": "10Gi", "validValues": ["10Gi", "20Gi"]}, "11Gi", "20Gi"),
-        ({"default": "10Gi", "validValues": ["10Gi", "20Gi"]}, "21Gi", REFUSED),
+        ({"default": "10Gi", "validValues": ["10Gi", "20Gi"]}, "21Gi", REJECTED),
         ({"default": "10Gi", "validRange": STEPS}, "1Gi", "10Gi"),
         ({"default": "10Gi", "validRange": STEPS}, "11Gi", "15Gi"),
-        ({"default": "10Gi", "validRange": STEPS}, "41Gi", REFUSED),
+        ({"default": "10Gi", "validRange": STEPS}, "41Gi", REJECTED),
         ({"default": "10Gi", "validRange": {"min": "10Gi"}}, "11Gi", "11Gi"),
         ({"default": "200m", "validRange": FRACTIONS}, "250m", "300m"),
         ({"default": "200m", "validRange": FRACTIONS}, "950m", "1"),

@@ -56,7 +56,7 @@ def service(name: str, *ports: Object, **spec: Any) -> Object:
     }
 
 
-async def refused(awaitable: Any) -> StatusError:
+async def rejected(awaitable: Any) -> StatusError:
     with pytest.raises(StatusError) as caught:
         await awaitable
     return caught.value
@@ -77,7 +77,7 @@ async def test_two_servers_never_allocate_the_same_address_or_port(servers):
     assert len(set(cluster_ips)) == len(set(ports)) == 30
     holders = await addresses(servers[0])
     assert {holders[address] for address in cluster_ips} == {f"s{n}" for n in range(30)}
-    full = await refused(servers[1].create("services", service("more", type="NodePort")))
+    full = await rejected(servers[1].create("services", service("more", type="NodePort")))
     assert (full.code, "range is full" in full.message) == (500, True)
     assert "more" not in (await addresses(servers[0])).values()
     await servers[0].delete("services", "s3", "default")
@@ -99,7 +99,7 @@ async def test_an_ip_address_object_refers_to_its_service(servers):
     assert "10.96.0.9" not in await addresses(client)
 
 
-async def test_unavailable_addresses_and_ports_are_refused_with_the_reason(servers):
+async def test_unavailable_addresses_and_ports_are_rejected_with_the_reason(servers):
     client, _ = servers
     await client.create(
         "services", service("s", {"port": 80, "nodePort": 30001}, type="NodePort", clusterIP="10.96.0.9")
@@ -121,19 +121,19 @@ async def test_unavailable_addresses_and_ports_are_refused_with_the_reason(serve
         ),
         (service("x", ipFamilyPolicy="RequireDualStack"), "this cluster is not configured for dual-stack services"),
     ):
-        assert text in (await refused(client.create("services", wanted))).message
+        assert text in (await rejected(client.create("services", wanted))).message
     assert "x" not in (await addresses(client)).values()
 
 
-async def test_a_refused_service_releases_its_address_and_ports(servers):
+async def test_a_rejected_service_releases_its_address_and_ports(servers):
     client, _ = servers
     invalid = service("bad", {"port": 80}, {"port": 81}, type="NodePort")  # ports without names
-    assert (await refused(client.create("services", invalid))).reason == "Invalid"
+    assert (await rejected(client.create("services", invalid))).reason == "Invalid"
     await client.create("services", service("s", type="NodePort"))
-    assert (await refused(client.create("services", service("s", type="NodePort")))).reason == "AlreadyExists"
+    assert (await rejected(client.create("services", service("s", type="NodePort")))).reason == "AlreadyExists"
     assert sorted((await addresses(client)).values()) == ["kubernetes", "s"]
     created = [await client.create("services", service(f"p{n}", type="NodePort")) for n in range(29)]
-    assert len(created) == 29, "the refused Services have kept node ports"
+    assert len(created) == 29, "the rejected Services have kept node ports"
 
 
 async def test_changing_the_type_releases_and_allocates(servers):
@@ -164,8 +164,8 @@ async def test_changing_the_type_removes_fields_that_only_the_old_type_has(serve
     assert "allocateLoadBalancerNodePorts" not in plain["spec"]
     inside = await client.patch("services", "s", {"spec": {"externalIPs": None}}, "default")
     assert "externalTrafficPolicy" not in inside["spec"]
-    refusal = await refused(client.patch("services", "s", {"spec": {"clusterIP": "None"}}, "default"))
-    assert 'spec.clusterIPs[0]: Invalid value: ["None"]: may not change once set' in refusal.message
+    rejection = await rejected(client.patch("services", "s", {"spec": {"clusterIP": "None"}}, "default"))
+    assert 'spec.clusterIPs[0]: Invalid value: ["None"]: may not change once set' in rejection.message
 
 
 async def test_a_port_of_two_protocols_has_one_node_port(servers):
@@ -196,11 +196,11 @@ async def test_a_service_cidr_adds_addresses(servers):
     client, _ = servers
     service_cidr = {"metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/28"]}}
     wanted = service("s", clusterIP="10.97.0.3")
-    assert "not in the valid range" in (await refused(client.create("services", wanted))).message
+    assert "not in the valid range" in (await rejected(client.create("services", wanted))).message
     await client.create("networking.k8s.io/v1/servicecidrs", service_cidr)
     assert (await client.create("services", wanted))["spec"]["clusterIP"] == "10.97.0.3"
     other = service("x", clusterIP="10.97.0.3")
-    assert "already allocated" in (await refused(client.create("services", other))).message
+    assert "already allocated" in (await rejected(client.create("services", other))).message
 
 
 async def test_headless_services_have_no_address(servers):
@@ -230,7 +230,7 @@ async def test_a_starting_server_repairs_the_allocations_of_services():
             assert deleted["spec"]["clusterIP"] not in holders
             port = created["spec"]["ports"][0]["nodePort"]
             other = service("o", {"port": 1, "nodePort": port}, type="NodePort")
-            assert "already allocated" in (await refused(client.create("services", other))).message
+            assert "already allocated" in (await rejected(client.create("services", other))).message
 
 
 async def test_dual_stack_services_have_an_address_of_each_family():
@@ -247,7 +247,7 @@ async def test_dual_stack_services_have_an_address_of_each_family():
         assert dual["spec"]["clusterIPs"][1] not in await addresses(client)
 
 
-async def test_a_port_that_another_server_takes_during_a_failed_write_is_refused():
+async def test_a_port_that_another_server_takes_during_a_failed_write_is_rejected():
     """The first write of port 30080 times out, and another server allocates the port before the write is repeated."""
     async with AsyncCluster(members=1) as store:
         kv = store.client()
@@ -326,5 +326,5 @@ async def test_a_request_is_finished_even_if_its_client_disconnects():
 async def test_a_service_with_many_families_takes_no_addresses(servers):
     client, _ = servers
     greedy = service("greedy", ipFamilies=["IPv4"] * 100, ipFamilyPolicy="PreferDualStack")
-    error = await refused(client.create("services", greedy))
+    error = await rejected(client.create("services", greedy))
     assert (error.reason, "spec.ipFamilies" in error.message) == ("Invalid", True)

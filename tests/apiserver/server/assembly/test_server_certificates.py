@@ -81,8 +81,8 @@ async def test_requests_with_unknown_algorithms_and_names_are_answered(server):
             b"-----BEGIN CERTIFICATE REQUEST-----\n" + base64.encodebytes(body) + b"-----END CERTIFICATE REQUEST-----\n"
         )
         request = signing_request(f"r{number}", base64.b64encode(pem).decode())
-        status, answer = await call(server, ADA, "POST", PATH, request)
-        assert status == expected, answer
+        status, response = await call(server, ADA, "POST", PATH, request)
+        assert status == expected, response
 
 
 async def test_a_request_names_the_authenticated_user(server):
@@ -137,8 +137,8 @@ async def test_certificates_of_pods_and_bundles_need_permission_for_the_signer(s
         "metadata": {"name": "example.com:x:1"},
         "spec": {**BODIES["ClusterTrustBundle"]["spec"], "signerName": signer},
     }
-    status, answer = await call(server, ADA, "POST", f"{root}/clustertrustbundles", bundle)
-    assert (status, answer["message"]) == (
+    status, response = await call(server, ADA, "POST", f"{root}/clustertrustbundles", bundle)
+    assert (status, response["message"]) == (
         403,
         'clustertrustbundles.certificates.k8s.io "example.com:x:1" is forbidden: user not permitted to attest for signerName '
         '"example.com/x"',
@@ -150,7 +150,7 @@ async def test_certificates_of_pods_and_bundles_need_permission_for_the_signer(s
     assert status == 201, created
     condition = {"type": "Denied", "status": "True", "reason": "No", "lastTransitionTime": "2026-01-01T00:00:00Z"}
     denied = {**created, "status": {"conditions": [condition]}}
-    status, answer = await call(server, ADA, "PUT", f"{requests}/x/status", denied)
+    status, response = await call(server, ADA, "PUT", f"{requests}/x/status", denied)
     assert status == 422
-    assert answer["details"]["causes"][0]["field"] == "spec.signerName"
+    assert response["details"]["causes"][0]["field"] == "spec.signerName"
     assert (await call(server, ADMIN_USER, "PUT", f"{requests}/x/status", denied))[0] == 200

@@ -49,9 +49,9 @@ async def grant(server, name, user, *rules):
 
 async def test_drivers_write_only_about_their_devices_on_their_node(server):
     local, other = driver("node-0"), driver("node-1")
-    status, answer = await patch(server, local, devices=[GPU])
-    assert (status, answer["reason"]) == (422, "Invalid")
-    assert answer["details"]["causes"] == [
+    status, response = await patch(server, local, devices=[GPU])
+    assert (status, response["reason"]) == (422, "Invalid")
+    assert response["details"]["causes"] == [
         {
             "field": "status.devices",
             "reason": "FieldValueForbidden",
@@ -72,9 +72,9 @@ async def test_drivers_write_only_about_their_devices_on_their_node(server):
 async def test_only_schedulers_allocate_and_reserve(server):
     pod = {"resource": "pods", "name": "p", "uid": "1"}
     scheduler = service_account_user("default", "scheduler")
-    status, answer = await patch(server, scheduler, reservedFor=[pod])
+    status, response = await patch(server, scheduler, reservedFor=[pod])
     assert status == 422
-    assert "Forbidden: changing status.allocation or status.reservedFor requires" in answer["message"]
+    assert "Forbidden: changing status.allocation or status.reservedFor requires" in response["message"]
     await grant(server, "bind", scheduler, rule(["patch"], "resource.k8s.io", ["resourceclaims/binding"]))
     assert (await patch(server, scheduler, reservedFor=[pod]))[0] == 200
     assert (await patch(server, scheduler, reservedFor=None, allocation=None))[0] == 200
@@ -83,12 +83,12 @@ async def test_only_schedulers_allocate_and_reserve(server):
 async def test_admin_access_needs_a_label_of_the_namespace(server):
     admin = {"name": "r", "exactly": {"deviceClassName": "d", "adminAccess": True}}
     claim = {"metadata": {"name": "monitor"}, "spec": {"devices": {"requests": [admin]}}}
-    status, answer = await call(server, ADMIN_USER, "POST", CLAIMS, claim)
-    assert (status, answer["details"]["causes"][0]["field"]) == (422, "spec.devices.requests[0].adminAccess")
+    status, response = await call(server, ADMIN_USER, "POST", CLAIMS, claim)
+    assert (status, response["details"]["causes"][0]["field"]) == (422, "spec.devices.requests[0].adminAccess")
     assert (await patch(server, ADMIN_USER, allocation=None))[0] == 200
     allocation = {"devices": {"results": [{"request": "r", **GPU, "adminAccess": True}]}}
-    status, answer = await patch(server, ADMIN_USER, allocation=allocation)
-    assert answer["details"]["causes"][0]["field"] == "status.allocation.devices.results[0].adminAccess"
+    status, response = await patch(server, ADMIN_USER, allocation=allocation)
+    assert response["details"]["causes"][0]["field"] == "status.allocation.devices.results[0].adminAccess"
     labels = {"metadata": {"labels": {"resource.kubernetes.io/admin-access": "true"}}}
     patched = await call(
         server, ADMIN_USER, "PATCH", "/api/v1/namespaces/default", labels, Content_Type="application/merge-patch+json"

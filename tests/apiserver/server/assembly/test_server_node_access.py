@@ -78,8 +78,8 @@ OBJECTS = [
 async def server(start):
     server = await start(NODES)
     for path, obj in OBJECTS:
-        status, answer = await call(server, ADMIN_USER, "POST", path, obj)
-        assert status == 201, answer["message"]
+        status, response = await call(server, ADMIN_USER, "POST", path, obj)
+        assert status == 201, response["message"]
     return server
 
 
@@ -110,8 +110,8 @@ async def test_nodes_may_do_what_kubernetes_lets_them_do(server):
             continue
         question, _, reason = line[4:].partition(" | ")
         path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
-        _, answer = await call(server, ADMIN_USER, "POST", path, review_of(question))
-        found = ("yes" if answer["status"]["allowed"] else "no", answer["status"].get("reason", ""))
+        _, response = await call(server, ADMIN_USER, "POST", path, review_of(question))
+        found = ("yes" if response["status"]["allowed"] else "no", response["status"].get("reason", ""))
         if found != (line[:3].strip(), reason):
             wrong.append(f"{line}\n    ours: {found}")
     assert not wrong, "\n".join(wrong)
@@ -121,9 +121,9 @@ async def test_a_node_loses_its_rights_with_the_pod(server):
     secret = f"{DEFAULT}/secrets/env"
     assert (await call(server, KUBELET, "GET", secret))[0] == 404  # allowed, but there is none
     await call(server, ADMIN_USER, "DELETE", f"{DEFAULT}/pods/web?gracePeriodSeconds=0")
-    status, answer = await call(server, KUBELET, "GET", secret)
+    status, response = await call(server, KUBELET, "GET", secret)
     assert status == 403
-    assert answer["message"].endswith("no relationship found between node 'n1' and this object")
+    assert response["message"].endswith("no relationship found between node 'n1' and this object")
 
 
 @pytest.mark.parametrize(

@@ -39,12 +39,12 @@ WHOAMI = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 TOKENS = "/api/v1/namespaces/default/serviceaccounts/bot/token"
 
 
-def trusting(ca: bytes, client: Pair | None = None, folder=None) -> ssl.SSLContext:
-    """A context that trusts this CA. client: a certificate to show; it is written to `folder`."""
+def trusting(ca: bytes, client: Pair | None = None, directory=None) -> ssl.SSLContext:
+    """A context that trusts this CA. client: a certificate to show; it is written to `directory`."""
     context = ssl.create_default_context(cadata=ca.decode())
     if client is not None:
-        write_pair(folder, "client", client)
-        context.load_cert_chain(folder / "client.crt", folder / "client.key")
+        write_pair(directory, "client", client)
+        context.load_cert_chain(directory / "client.crt", directory / "client.key")
     return context
 
 
@@ -101,7 +101,7 @@ async def test_a_certificate_of_another_ca_fails_the_handshake(secure, tmp_path)
         await call_over_socket(secure, "GET", "/readyz", context=context)
 
 
-async def test_clients_with_an_old_version_of_tls_are_refused(start):
+async def test_clients_with_an_old_version_of_tls_are_rejected(start):
     server = await start(SECURE._replace(tls_min_version="VersionTLS13"))
     context = trusting(server.credentials.ca)
     assert (await call_over_socket(server, "GET", "/readyz", context=context)) == (200, "ok")
@@ -211,8 +211,8 @@ async def test_pods_cannot_use_the_credentials_of_an_administrator(secure, start
     """They may have read a copy of the kubeconfig."""
     admin, pods = secure.credentials, {"source": "127.244.0.9"}
     context = trusting(admin.ca, Pair(admin.certificate, admin.key), tmp_path)
-    status, refusal = await whoami(secure, context=context, **pods)
-    assert status == 403 and "not valid in a pod" in refusal["message"]
+    status, rejection = await whoami(secure, context=context, **pods)
+    assert status == 403 and "not valid in a pod" in rejection["message"]
     _, obj = await call(secure, ADMIN_USER, "POST", TOKENS, token_request())
     token = obj["status"]["token"]
     assert (await whoami(secure, context=trusting(admin.ca), token=token, **pods))[0] == 201

@@ -131,8 +131,8 @@ async def test_requests_with_unusual_bodies_are_answered_and_logged(tmp_path: Pa
         server = ApiServer(ApiServerConfig(audit=audit), store.client())
         await server.start()
         path = "/api/v1/namespaces/default/configmaps"
-        answer = await server.in_process_transport().request("POST", path, body=body)
+        response = await server.in_process_transport().request("POST", path, body=body)
         await server.stop()
-    assert answer.status == status
+    assert response.status == status
     logged = [json.loads(line) for line in (tmp_path / "audit.log").read_text().splitlines()]
     assert [event["responseStatus"]["code"] for event in logged if event["requestURI"] == path] == [status]

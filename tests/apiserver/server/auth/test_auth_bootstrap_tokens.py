@@ -52,7 +52,7 @@ async def test_the_owner_of_a_token_is_a_bootstrapper():
     ],
     ids=str,
 )
-async def test_such_a_token_is_refused(changes):
+async def test_such_a_token_is_rejected(changes):
     assert await user_of("abcdef.0123456789abcdef", secret(changes)) is None
 
 

@@ -93,7 +93,7 @@ def test_reconciling_adds_missing_rules_and_keeps_existing_ones():
     assert reconcile(wanted, found) is None
 
 
-def test_huge_rules_are_refused_without_checking_each_permission():
+def test_huge_rules_are_rejected_without_checking_each_permission():
     huge = [{field: [str(n) for n in range(3000)] for field in ("verbs", "apiGroups", "resources")}]
     held = Rules(rules("* * *"))
     assert escalation_text(User("ada"), held, huge) == (

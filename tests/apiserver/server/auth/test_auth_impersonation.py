@@ -75,7 +75,7 @@ def test_impersonation_without_permission_is_forbidden():
 
 
 @pytest.mark.parametrize("header", ["impersonate-group", "impersonate-uid", "impersonate-extra-scopes"])
-def test_impersonation_headers_without_a_user_are_refused(header):
+def test_impersonation_headers_without_a_user_are_rejected(header):
     with pytest.raises(StatusError) as caught:
         impersonate(ADMIN, {"accept": "*/*", header: "dev"}, allow)
     assert (caught.value.code, caught.value.message) == (400, f"requested [{header}] without impersonating a user")

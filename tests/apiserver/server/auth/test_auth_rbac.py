@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from apiserver.server.auth import AuthorizationRequest, RoleIndex, User, refusal, service_account_user
+from apiserver.server.auth import AuthorizationRequest, RoleIndex, User, rejection, service_account_user
 from apiserver.server.auth.rbac import CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES
 from tests.call_counter import CountedCalls
 
@@ -195,7 +195,7 @@ def test_a_huge_rule_is_not_indexed():
     assert not roles.allows(AuthorizationRequest(ADA, "1", "2", "pods"))
 
 
-# ---- reasons and refusals ----
+# ---- reasons and rejections ----
 
 
 def test_a_decision_names_the_binding_the_role_and_the_subject():
@@ -250,8 +250,8 @@ def test_members_of_system_masters_may_do_everything():
         (AuthorizationRequest(ADA, "get", path="/metrics"), 'forbidden: User "ada" cannot get path "/metrics"', {}),
     ],
 )
-def test_refusals_have_the_messages_of_kubernetes(access, text, details):
-    error = refusal(access)
+def test_rejections_have_the_messages_of_kubernetes(access, text, details):
+    error = rejection(access)
     assert (error.code, error.reason, error.message, error.details) == (403, "Forbidden", text, details)
 
 

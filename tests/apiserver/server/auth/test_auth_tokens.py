@@ -64,7 +64,7 @@ def test_a_token_file_names_user_uid_and_groups():
     assert tokens == {"abc": User("ada", "7", ("dev", "ops")), "xyz": User("bob", "8", ())}
 
 
-def test_a_token_file_with_too_few_columns_is_refused():
+def test_a_token_file_with_too_few_columns_is_rejected():
     """The error does not contain the token."""
     with pytest.raises(TokenFileError) as caught:
         parse_tokens("s3cret,ada\n", "f.csv")
@@ -161,7 +161,7 @@ def test_a_token_for_a_kubelet_is_extended_with_a_warning():
     assert claims["kubernetes.io"]["warnafter"] == 1_003_607
 
 
-def refused(world, token, audiences=()):
+def rejected(world, token, audiences=()):
     result = world.review(token, audiences)
     assert result.user is None
     return result.error
@@ -172,17 +172,17 @@ def test_a_token_is_invalid_after_expiry_or_without_its_pod_or_account():
     token = world.issue(bound=("pod", POD))
     assert world.review(token).user is not None
     world.now_s += 3601
-    assert refused(world, token) == "[invalid bearer token, service account token has expired]"
+    assert rejected(world, token) == "[invalid bearer token, service account token has expired]"
     world.now_s -= 3601
     world.objects["pods", "shop", "p"] = {"metadata": {**POD["metadata"], "uid": "p-2"}}
     why = "pod UID (p-2) does not match service account pod ref claim (p-1)"
-    assert refused(world, token) == f"[invalid bearer token, {why}]"
+    assert rejected(world, token) == f"[invalid bearer token, {why}]"
     del world.objects["pods", "shop", "p"]
-    assert refused(world, token) == "[invalid bearer token, service account token has been invalidated]"
+    assert rejected(world, token) == "[invalid bearer token, service account token has been invalidated]"
     world.objects["serviceaccounts", "shop", "bot"] = {"metadata": {**ACCOUNT["metadata"], "uid": "u-2"}}
-    assert refused(world, token) == "[invalid bearer token, service account UID (u-2) does not match claim (u-1)]"
+    assert rejected(world, token) == "[invalid bearer token, service account UID (u-2) does not match claim (u-1)]"
     del world.objects["serviceaccounts", "shop", "bot"]
-    assert refused(world, token) == '[invalid bearer token, serviceaccounts "bot" not found]'
+    assert rejected(world, token) == '[invalid bearer token, serviceaccounts "bot" not found]'
     with pytest.raises(StatusError):
         world.authenticate(token)
 
@@ -194,7 +194,7 @@ def test_the_token_of_a_deleted_pod_stays_valid_for_a_minute():
     world.objects["pods", "shop", "p"] = deleted
     assert world.review(token).user is not None
     world.now_s += 61
-    assert refused(world, token) == "[invalid bearer token, service account token has been invalidated]"
+    assert rejected(world, token) == "[invalid bearer token, service account token has been invalidated]"
 
 
 def test_a_token_is_valid_for_its_audience_only():
@@ -204,21 +204,21 @@ def test_a_token_is_valid_for_its_audience_only():
         world.authenticate(token)
     assert world.review(token, ["vault", "other"]).audiences == ("vault",)
     why = f'token audiences ["vault"] is invalid for the target audiences ["{ISSUER}"]'
-    assert refused(world, token) == f"[invalid bearer token, {why}]"
+    assert rejected(world, token) == f"[invalid bearer token, {why}]"
 
 
-def test_a_token_signed_with_another_key_is_refused():
+def test_a_token_signed_with_another_key_is_rejected():
     world, other = World(), World()
     world.issue()
-    assert refused(world, other.issue()) == "[invalid bearer token, invalid signature]"
+    assert rejected(world, other.issue()) == "[invalid bearer token, invalid signature]"
     unsigned = jwt.encode({"iss": ISSUER}, None, algorithm="none")
-    assert refused(world, unsigned) == "[invalid bearer token, invalid signature]"
+    assert rejected(world, unsigned) == "[invalid bearer token, invalid signature]"
 
 
 def test_the_token_in_a_secret_is_valid_until_the_secret_is_deleted():
     world = World()
     token = issue_for_secret(world.tokens.keys, ACCOUNT, "bot-token")
-    assert refused(world, token) == "[invalid bearer token, service account token has been invalidated]"
+    assert rejected(world, token) == "[invalid bearer token, service account token has been invalidated]"
     secret = {"metadata": {"name": "bot-token"}, "data": {"token": base64.b64encode(token.encode()).decode()}}
     world.objects["secrets", "shop", "bot-token"] = secret
     assert world.authenticate(token).name == "system:serviceaccount:shop:bot"

@@ -135,7 +135,7 @@ properties:
 
 
 @pytest.mark.parametrize(
-    ("schema", "accepted", "refused", "why"),
+    ("schema", "accepted", "rejected", "why"),
     [
         (
             JOB_GROUP,
@@ -163,12 +163,12 @@ properties:
     ],
     ids=["job-group", "references", "alternatives", "tracing"],
 )
-async def test_definitions_install(api: Api, schema: str, accepted: Any, refused: Any, why: str):
+async def test_definitions_install(api: Api, schema: str, accepted: Any, rejected: Any, why: str):
     whole = {"type": "object", "properties": {"spec": yaml.safe_load(schema)}}
     await api.declare(definition(version(schema={"openAPIV3Schema": whole}), plural="samples"))
     samples = "/apis/ex.io/v1/namespaces/default/samples"
     sample = {"apiVersion": "ex.io/v1", "kind": "Sample", "metadata": {"name": "a"}}
     await api.create(samples, {**sample, "spec": accepted})
-    status, error = await api.call("POST", samples, {**sample, "metadata": {"name": "b"}, "spec": refused})
+    status, error = await api.call("POST", samples, {**sample, "metadata": {"name": "b"}, "spec": rejected})
     assert (status, error["reason"]) == (422, "Invalid")
     assert why in error["message"]

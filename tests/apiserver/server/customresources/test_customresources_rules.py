@@ -30,7 +30,7 @@ async def test_rules_can_name_fields_that_are_keywords(api: Api, name: str):
         assert "failed rule" in error["message"]
 
 
-async def test_rules_are_not_checked_if_the_schema_refuses_a_value(api: Api):
+async def test_rules_are_not_checked_if_the_schema_rejects_a_value(api: Api):
     await api.declare(_with_rules("self.mode != 'a'", mode={"type": "string", "enum": ["a", "b"]}))
     status, error = await api.call("POST", WIDGETS, widget(mode="c"))
     assert (status, error["details"]["causes"][-1]["field"]) == (422, "<nil>")

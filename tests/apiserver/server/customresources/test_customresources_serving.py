@@ -391,7 +391,7 @@ async def test_deleting_a_definition_deletes_its_objects_first(api: Api):
     why = 'widgets.ex.io "new" is forbidden: create not allowed while custom resource definition is terminating'
     created = await api.call("POST", WIDGETS, widget("new"))
     applied = await api.call("PATCH", f"{WIDGETS}/new?fieldManager=me", widget("new"), Content_Type=APPLY)
-    assert [(status, answer["message"]) for status, answer in (created, applied)] == [(403, why)] * 2
+    assert [(status, response["message"]) for status, response in (created, applied)] == [(403, why)] * 2
     listed = (await api.get("/apis/ex.io/v1"))["resources"][0]
     assert listed["verbs"] == ["delete", "deletecollection", "get", "list", "watch"]
     held = (await api.get(WIDGETS))["items"][0]
@@ -588,7 +588,7 @@ async def test_other_requests_are_served_while_a_slow_pattern_is_matched(api: Ap
     assert served > 10, "the pattern takes half a second, enough for a hundred requests"
 
 
-async def test_objects_with_too_many_levels_are_refused_and_do_not_break_lists(api: Api):
+async def test_objects_with_too_many_levels_are_rejected_and_do_not_break_lists(api: Api):
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     await api.declare(definition(version(schema=schema)))
     statuses = set()

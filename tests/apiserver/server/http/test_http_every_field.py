@@ -101,10 +101,10 @@ async def test_server_knows_every_field_of_a_library(http, build: Callable[[Reso
         if "create" not in resource.verbs:
             continue
         obj = build(resource) | {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": {"name": "x"}}
-        folder = "namespaces/default/" if resource.namespaced else ""
-        path = f"/{'apis' if resource.group else 'api'}/{resource.api_version}/{folder}{resource.plural}"
-        _, answer, _ = await http.call("POST", f"{path}?dryRun=All&fieldValidation=Strict", obj)
-        assert "cannot be handled" not in answer.get("message", "")
+        directory = "namespaces/default/" if resource.namespaced else ""
+        path = f"/{'apis' if resource.group else 'api'}/{resource.api_version}/{directory}{resource.plural}"
+        _, response, _ = await http.call("POST", f"{path}?dryRun=All&fieldValidation=Strict", obj)
+        assert "cannot be handled" not in response.get("message", "")
 
         decoded = decode_body(resource, json.dumps(obj).encode()).obj
         assert _fields(decoded) == _fields(obj)

@@ -55,9 +55,9 @@ async def test_answers_to_recorded_requests_equal_those_of_kube_apiserver(http):
     accepted = {number for text in ACCEPTED for number in numbers(text)}
     wrong, different = [], set()
     for number, line in enumerate(gzip.decompress(RECORDED.read_bytes()).splitlines(), 1):
-        method, path, body, status, warnings, answer = json.loads(line)
+        method, path, body, status, warnings, response = json.loads(line)
         found, ours, headers = await http.call(method, path, body)
-        expected = [status, sorted(warnings), normalize(answer)]
+        expected = [status, sorted(warnings), normalize(response)]
         received = [found, sorted(headers.getall("Warning", [])), normalize(ours)]
         found = [each for each in differences(expected, received) if not CHOSEN.fullmatch(str(each[1]))]
         if found:

@@ -92,6 +92,6 @@ def test_the_bytes_of_a_log_follow_an_empty_message(kube, query, protocol, sent)
         assert log.recv_data()[0] == CLOSE
 
 
-def test_a_log_in_an_unknown_subprotocol_is_refused(kube):
+def test_a_log_in_an_unknown_subprotocol_is_rejected(kube):
     with pytest.raises(WebSocketBadStatusException, match="403 Forbidden.*v4.channel.k8s.io"):
         connect(kube, LOG, "v4.channel.k8s.io")

@@ -137,7 +137,7 @@ async def test_objects_are_stored_in_the_layout_of_kubernetes(http):
     assert "resourceVersion" not in value["metadata"]
 
 
-async def test_refused_requests_have_warnings_too(http):
+async def test_rejected_requests_have_warnings_too(http):
     endpoints = "/api/v1/namespaces/default/endpoints"
     await http.create("a")
     body = {"metadata": {"name": "a", "labels": {"a": "!"}}, "unknown": 1}

@@ -332,10 +332,10 @@ async def test_entries_have_the_version_of_the_request(api):
 
 async def test_concurrent_applies_are_all_stored(api):
     configs = [configmap(**{f"k{number}": "v"}) for number in range(20)]
-    answers = await asyncio.gather(
+    responses = await asyncio.gather(
         *(api.apply(f"{CONFIGMAPS}/c", config, f"m{number}") for number, config in enumerate(configs))
     )
-    assert sorted(status for status, _ in answers) == [200] * 19 + [201]
+    assert sorted(status for status, _ in responses) == [200] * 19 + [201]
     obj = await api.ok("GET", f"{CONFIGMAPS}/c")
     assert len(obj["data"]) == 20 and len(obj["metadata"]["managedFields"]) == 20
     nothing = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}

@@ -145,7 +145,7 @@ async def test_unknown_fields_and_wrong_types_cannot_be_applied(widgets, spec, w
     assert (status, error["message"]) == (500, expected)
 
 
-async def test_nulls_are_dropped_from_other_requests_and_refused_in_configurations(widgets):
+async def test_nulls_are_dropped_from_other_requests_and_rejected_in_configurations(widgets):
     made = await widgets.ok("POST", WIDGETS, widget(replicas=None, args=["a"]))
     assert made["spec"] == {"args": ["a"]}
     status, error = await widgets.apply(f"{WIDGETS}/w", widget(replicas=None))

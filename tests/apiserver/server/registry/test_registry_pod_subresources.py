@@ -195,5 +195,5 @@ async def test_containers_with_claims_cannot_be_resized(api):
 
 @pytest.mark.parametrize("ports", ["²", "9" * 5000, "80,x"])
 async def test_port_forwarding_ignores_ports_that_are_no_numbers(api, pod, ports):
-    status, answer = await api.call("GET", f"{PODS}/p/portforward?ports={ports}")
-    assert (status, answer["message"]) == (400, "pod p does not have a host assigned")
+    status, response = await api.call("GET", f"{PODS}/p/portforward?ports={ports}")
+    assert (status, response["message"]) == (400, "pod p does not have a host assigned")

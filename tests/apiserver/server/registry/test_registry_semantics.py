@@ -57,17 +57,17 @@ async def test_creating_fails_if_all_generated_names_are_taken(api):
     ("sent", "status"), [("0", 201), ("", 201), ("new", 201), ("-3", 201), ("7", 400), ("07", 400)]
 )
 async def test_new_objects_cannot_have_the_revision_of_another(api, sent, status):
-    """Programs that copy objects clear the resourceVersion in several ways. kube-apiserver refuses only numbers."""
+    """Programs that copy objects clear the resourceVersion in several ways. kube-apiserver rejects only numbers."""
     obj = configmap("c")
     obj["metadata"]["resourceVersion"] = sent
-    code, answer = await api.call("POST", CONFIGMAPS, obj)
-    assert code == status, answer
+    code, response = await api.call("POST", CONFIGMAPS, obj)
+    assert code == status, response
     if status == 201:
-        assert int(answer["metadata"]["resourceVersion"]) > 7
+        assert int(response["metadata"]["resourceVersion"]) > 7
 
 
 async def test_updates_may_leave_out_the_revision(api):
-    """In the same ways. Some kinds, such as Leases, refuse an update without it, also one by a patch."""
+    """In the same ways. Some kinds, such as Leases, reject an update without it, also one by a patch."""
     leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
     await api.ok("POST", CONFIGMAPS, configmap("c"))
     await api.ok("POST", leases, {"metadata": {"name": "c"}})
@@ -292,7 +292,7 @@ STATEFUL_SETS = "/apis/apps/v1/namespaces/default/statefulsets"
     ids=["pod", "deployment", "stateful set", "network policy"],
 )
 async def test_objects_that_an_older_kubernetes_has_stored_can_be_changed(path, kind, name, spec, change):
-    """They lack newer defaults, and may have a name or an address that is refused today."""
+    """They lack newer defaults, and may have a name or an address that is rejected today."""
     api_version = "v1" if path == PODS else "/".join(path.split("/")[2:4])
     metadata = {"name": name, "namespace": "default", "uid": "u"}
     stored = {"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec}

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import pytest
 from aiohttp import web
 
-from apiserver.nodes.reports import RefusedError
+from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.streaming import KubeletServer, serve_ports
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from kvcluster.security.pki import Pair, issue_serving, make_authority
@@ -50,7 +50,7 @@ class _Pods:
 
     async def forward_ports(self, request: web.BaseRequest, pod: str) -> web.StreamResponse:
         if pod != "web":
-            raise RefusedError(400, "simulated pods have no ports")
+            raise RejectedError(400, "simulated pods have no ports")
         return await serve_ports(request, lambda port: asyncio.open_connection("127.0.0.1", port))
 
     async def read_usage(self) -> dict:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from apiserver.objects.meta.cel.functions import addresses, authorization, lists, operators, quantities, texts, times
+from apiserver.objects.meta.cel.functions import addresses, authorization, lists, operators, quantities, strings, times
 from apiserver.objects.meta.cel.functions.declaring import Functions
 
 
@@ -12,7 +12,7 @@ from apiserver.objects.meta.cel.functions.declaring import Functions
 def functions() -> Functions:
     """All overloads by name."""
     found: Functions = {}
-    for module in (operators, times, texts, lists, addresses, quantities, authorization):
+    for module in (operators, times, strings, lists, addresses, quantities, authorization):
         for overload in module.FUNCTIONS:
             found.setdefault(overload.name, []).append(overload)
     return found

@@ -8,8 +8,8 @@ import pytest
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import catalog, decode_object
+from apiserver.objects.kinds.apiextensions.crd_status import Names, accept_names
 from apiserver.objects.kinds.apiextensions.custom_resource_definition import RESOURCE as DEFINITIONS
-from apiserver.objects.kinds.apiextensions.definition_status import Names, accept_names
 from apiserver.objects.kinds.custom.resources import declare_custom
 from apiserver.objects.meta import deep_copy, is_condition_true
 from tests.apiserver.objects.kinds.cases import defaults, error_texts

@@ -16,22 +16,22 @@ from apiserver.objects.kinds.documents import descriptions
 @pytest.fixture
 def schemas(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The path for the schemas of an empty package kubernetes_validate, which is imported instead of an installed one."""
-    folder = tmp_path / "kubernetes_validate"
-    folder.mkdir()
-    (folder / "__init__.py").write_text("")
+    directory = tmp_path / "kubernetes_validate"
+    directory.mkdir()
+    (directory / "__init__.py").write_text("")
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.delitem(sys.modules, "kubernetes_validate", raising=False)
     importlib.reload(descriptions)  # it remembers the schemas that it has read
-    yield folder / "kubernetes-json-schema"
+    yield directory / "kubernetes-json-schema"
     sys.modules.pop("kubernetes_validate", None)
     importlib.reload(descriptions)
 
 
 def write_schema(schemas: Path, version: str, text: str) -> None:
-    folder = schemas / f"v{version}-local"
-    folder.mkdir(parents=True)
+    directory = schemas / f"v{version}-local"
+    directory.mkdir(parents=True)
     pod = {"description": text, "properties": {"spec": {"description": f"{text}: spec"}}}
-    (folder / "_definitions.json").write_text(json.dumps({"$defs": {"io.k8s.api.core.v1.Pod": pod}}))
+    (directory / "_definitions.json").write_text(json.dumps({"$defs": {"io.k8s.api.core.v1.Pod": pod}}))
     (schemas / f"v{version}-local-strict").mkdir()
 
 

@@ -1,0 +1,67 @@
+"""`apiserver try`: applies manifests to a new cluster, and prints what is wrong with them."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Sequence
+from pathlib import Path
+
+from apiserver.cli.clients import KNOWN_ERRORS
+from apiserver.cli.findings import FORMATS, to_markdown
+from apiserver.cli.running import fail
+from apiserver.cluster import AsyncLocalCluster, ManifestError, read_manifests, try_manifests
+from apiserver.config import ApiServerConfig
+from kvcluster.cli.running import UsageError, run_command
+from kvcluster.terminal import log_to_terminal, say
+from kvcluster.timing.virtual_clock import VirtualClock
+
+SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
+"""Without warnings of what only this cluster lacks, such as an implementation of Ingresses."""
+MISTAKES, NOT_RUN = 1, 2
+"""Exit codes."""
+
+
+def run_try(
+    sources: Sequence[Path],
+    nodes: int,
+    devices: Sequence[str],
+    services: Sequence[str],
+    output: str,
+    summary: Path | None,
+) -> int:
+    """devices: of each node. services: see `apiserver try --service`. output: one of FORMATS. summary: file to add Markdown to.
+
+    Returns the exit code: 0, MISTAKES or NOT_RUN.
+    """
+    log_to_terminal("ERROR")  # the findings tell what the controllers warn about
+    clock = VirtualClock("manual")
+
+    async def command() -> int:
+        async with AsyncLocalCluster(
+            nodes=nodes, devices=devices, time=clock, seed=1, server=SERVER, tune_gc=True
+        ) as cluster:
+            for service in services:
+                name, _, url = service.partition("=")
+                try:
+                    cluster.service(name, url)
+                except ValueError as error:
+                    raise UsageError(f"--service: {error}") from error
+            await cluster.wait_ready()
+            findings = unreadable + await try_manifests(cluster, manifests)
+        say(FORMATS[output](manifests, findings))
+        if summary is not None:
+            with summary.open("a") as file:
+                file.write(to_markdown(" ".join(map(str, sources)), manifests, findings))
+        return MISTAKES if any(finding.is_mistake for finding in findings) else 0
+
+    try:
+        manifests, unreadable = read_manifests(sources)  # here, so that Ctrl-C ends waiting for standard input
+        return run_command(
+            command, *KNOWN_ERRORS, ManifestError, program="apiserver", new_event_loop=clock.new_event_loop,
+            error_code=NOT_RUN,
+        )  # fmt: skip
+    except ManifestError as error:
+        return fail(str(error), NOT_RUN)
+    except Exception:  # a defect
+        traceback.print_exc()
+        return NOT_RUN

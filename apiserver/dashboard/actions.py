@@ -1,0 +1,84 @@
+"""What people can do with an object or part, by a click on the page. Each action names the command that does the same."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+from typing import NamedTuple
+
+from apiserver.client import Client, Object, split_key
+from apiserver.dashboard.components import PARTS
+from apiserver.dashboard.view_model import WATCHED
+from apiserver.diagnosis.changes import ask_server
+from apiserver.diagnosis.readiness import name_of
+from apiserver.errors import bad_request, ignoring
+from apiserver.objects.meta import decode_json, encode
+
+CLOCK = "clock"
+"""The key of the time, which people can move in some clusters for tests."""
+VERBS = {"Kill": "kill", "Pause": "pause", "Start": "start"}
+STOPPABLE = ("scheduler", "controllers")
+
+
+class Action(NamedTuple):
+    """is_last: it cannot be undone."""
+
+    label: str
+    command: str
+    run: Callable[[], Awaitable[object]]
+    is_last: bool = False
+
+
+async def act(client: Client, key: str, label: str) -> str:
+    """Does what an action says, and returns its command. Raises StatusError."""
+    for action in await find_actions(client, key):
+        if action.label == label:
+            await action.run()
+            return action.command
+    raise bad_request(f"{key}: there is no action {label!r} now")
+
+
+async def find_actions(client: Client, key: str) -> list[Action]:
+    if key == CLOCK:
+        return [Action("Clock + 1 min", "kube.advance(minutes=1)", partial(_advance, client, 60))]
+    kind, _, rest = key.partition("/")
+    if kind not in WATCHED:
+        is_part = kind in PARTS and kind not in STOPPABLE
+        return [] if is_part else await _find_faults(client, key)
+    namespace, name = split_key(rest)
+    with ignoring("NotFound"):
+        obj = await client.get(WATCHED[kind], name, namespace or None)
+        return [*(await _find_faults(client, name) if kind == "Node" else ()), *_find_changes(client, kind, obj)]
+    return []
+
+
+async def _advance(client: Client, seconds: int) -> None:
+    body = encode({"seconds": seconds})
+    response = await client.transport.request("POST", "/kvcluster/advance", body=body)
+    if response.status != 200:
+        raise bad_request(decode_json(response.body).obj["message"])
+
+
+async def _find_faults(client: Client, name: str) -> list[Action]:
+    """The ways to break a part of a cluster that `apiserver up` has started."""
+    if not (await ask_server(client, "/kvcluster/members")).get("canChange"):
+        return []
+    return [
+        Action(label, f"apiserver {verb} {name}", partial(client.raw, f"/kvcluster/{name}/{verb}", method="POST"))
+        for label, verb in VERBS.items()
+    ]
+
+
+def _find_changes(client: Client, kind: str, obj: Object) -> Iterator[Action]:
+    metadata, resource = obj["metadata"], WATCHED[kind]
+    name, namespace, shown = metadata["name"], metadata.get("namespace"), name_of(obj, kind)
+    patch = partial(client.patch, resource, name, namespace=namespace)
+    if kind in ("Deployment", "StatefulSet", "ReplicaSet"):
+        for label, replicas in (("One more", obj["spec"]["replicas"] + 1), ("One less", obj["spec"]["replicas"] - 1)):
+            if replicas >= 0:
+                command = f"kubectl scale {shown} --replicas {replicas}"
+                yield Action(label, command, partial(patch, {"spec": {"replicas": replicas}}))
+    if kind == "Node":
+        verb, value = ("uncordon", None) if obj["spec"].get("unschedulable") else ("cordon", True)
+        yield Action(verb.capitalize(), f"kubectl {verb} {name}", partial(patch, {"spec": {"unschedulable": value}}))
+    yield Action("Delete", f"kubectl delete {shown}", partial(client.delete, resource, name, namespace), is_last=True)

@@ -1,0 +1,127 @@
+"""Everything about one object or part of the cluster.
+
+{title, text                            what it is; of a part, what it does
+ facts: [[name, text]]                  of an object: its row in `kubectl get -o wide`, and what stands in its way
+ sections: {name: [[cell]] or text}     a cell is a text, or {key, text} of another object
+ hasLog                                 a pod has a log, which is read on its own
+ actions: [{label, command, isLast}]}   what people can do with it (actions.py)
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+from apiserver.client import Client, Object, key_of, resource_name, split_key
+from apiserver.dashboard.actions import find_actions
+from apiserver.dashboard.components import PARTS
+from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
+from apiserver.diagnosis.history import ask_history
+from apiserver.diagnosis.known_objects import time_of_event
+from apiserver.diagnosis.progress import explain
+from apiserver.diagnosis.readiness import SERVICE_NAME
+from apiserver.errors import ignoring
+from apiserver.objects.kinds.core.pod_row import pod_status
+from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
+from apiserver.objects.placement import is_endpoint_ready
+
+HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")
+"""Columns that say nothing new here."""
+EMPTY = ("", "<none>", "<unset>", "<unknown>")
+
+
+async def describe(client: Client, key: str) -> dict[str, Any]:
+    """key: such as "Pod/default/web-0", or the name of a part. Raises StatusError."""
+    kind, _, rest = key.partition("/")
+    if kind not in WATCHED:
+        title, text = PARTS.get(kind, (key, "It is a member of the store."))
+        shown = {"title": f"{title} of {rest}" if rest else title, "text": text, "facts": [], "sections": {}}
+    else:
+        shown = await _describe_object(client, kind, rest)
+    actions = [
+        {"label": each.label, "command": each.command, "isLast": each.is_last}
+        for each in await find_actions(client, key)
+    ]
+    return {**shown, "actions": actions}
+
+
+async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any]:
+    namespace, name = split_key(key)
+    title = f"{kind.lower()}/{name}"
+    obj = None
+    with ignoring("NotFound"):
+        obj = await client.get(WATCHED[kind], name, namespace or None)
+    if obj is None:
+        return {"title": title, "text": "It no longer exists.", "facts": [], "sections": {}}
+    obstacle, events, history, more, pods = await asyncio.gather(
+        explain(client, kind, obj),
+        _read_events(client, kind, obj),
+        ask_history(client, resource_name(WATCHED[kind]), name, namespace or None),
+        _read_more(client, kind, obj),
+        _read_pods(client, name) if kind == "Node" else asyncio.sleep(0, []),
+    )
+    columns = {name: cell for name, cell in read_columns(kind, obj, time.time()).items() if name not in HIDDEN}
+    facts = [[name, str(cell)] for name, cell in columns.items() if cell not in EMPTY]
+    conditions = [
+        [each["type"], each["status"], ": ".join(filter(None, (each.get("reason"), each.get("message"))))]
+        for each in (obj.get("status") or {}).get("conditions") or ()
+    ]
+    metadata = {field: value for field, value in obj["metadata"].items() if field != "managedFields"}
+    return {
+        "title": title,
+        "text": "" if obstacle is None else f"Not ready: {obstacle}",
+        "facts": facts + more,
+        "sections": {
+            "Events": events,
+            **({"Pods": pods} if pods else {}),
+            "Who changed what": str(history),
+            **({"Conditions": conditions} if conditions else {}),
+            "YAML": encode_yaml({**obj, "metadata": metadata}).decode(),
+        },
+        "hasLog": kind == "Pod",
+    }
+
+
+async def _read_more(client: Client, kind: str, obj: Object) -> list[list[str]]:
+    """The devices of a pod, and the pods of a Service."""
+    if kind == "Pod":
+        devices = find_devices(obj)
+        return [["Devices", ", ".join(devices)]] if devices else []
+    if kind != "Service":
+        return []
+    metadata = obj["metadata"]
+    label = f"{SERVICE_NAME}={metadata['name']}"
+    slices, _ = await client.list_all(WATCHED["EndpointSlice"], metadata["namespace"], label_selector=label)
+    endpoints = [each for slice in slices for each in slice.get("endpoints") or () if each.get("targetRef")]
+    return [["Pods", "\n".join(map(_describe_endpoint, endpoints)) or "none"]]
+
+
+def _describe_endpoint(endpoint: Object) -> str:
+    address = f"{endpoint['targetRef']['name']} at {endpoint['addresses'][0]}"
+    return address if is_endpoint_ready(endpoint) else f"{address}, gets no connections: it is not ready"
+
+
+async def _read_pods(client: Client, node: str) -> list[list[Any]]:
+    """Those of a node. In the picture of a large cluster, they have no places of their own."""
+    pods, _ = await client.list_all("pods", field_selector=f"spec.nodeName={node}")
+    return [[{"key": f"Pod/{key_of(pod)}", "text": pod["metadata"]["name"]}, pod_status(pod)] for pod in pods]
+
+
+async def _read_events(client: Client, kind: str, obj: Object) -> list[list[str]]:
+    metadata = obj["metadata"]
+    uid = metadata["name"] if kind == "Node" else metadata["uid"]  # kubelets use the name
+    events, _ = await client.list_all("events", metadata.get("namespace"), field_selector=f"involvedObject.uid={uid}")
+    return [
+        [
+            format_local_time(parse_time(f"{time_of_event(event)}Z"))[11:19],
+            event.get("reason", ""),
+            _describe_event(event),
+        ]
+        for event in sorted(events, key=time_of_event)
+    ]
+
+
+def _describe_event(event: Object) -> str:
+    count = (event.get("series") or {}).get("count") or event.get("count") or 1
+    return event.get("message", "") + (f" ({count} times)" if count > 1 else "")

@@ -1,0 +1,159 @@
+// What happens in the cluster, as the server tells it (apiserver/dashboard/events.py), and how far it is shown.
+//
+// Changes are kept in a list. `position` says how many of them are shown: the picture follows the newest, or stands still,
+// or goes through them one by one, forwards and backwards.
+
+import { readLines } from './server.js'
+
+const MAX_CHANGES = 5000
+const RETRY_MS = 1000
+const SILENCE_MS = 5000 // the server says something every second
+const SLOW_MS = 1100
+const HURRY = 30 // if more changes than this wait to be shown, "slow" goes faster
+const FEW_NODES = 6
+const QUIET = 100 // changes in a minute
+
+const { compare } = new Intl.Collator(undefined, { numeric: true })
+const kindOf = (key) => key.slice(0, key.indexOf('/'))
+
+export class Story {
+  kinds = new Map() // kind → key → what the picture shows of the object, as the server says
+  lists = new Map() // kind → the same in order, until something changes
+  changes = [] // as from the server; `old` is what was shown before
+  position = 0
+  speed = 'paused' // 'live', 'slow' or 'paused'
+  unready = []
+  rejected = []
+  store = {}
+  problem = '' // why there is nothing new
+  onUpdate = () => {} // called when there is anything new to draw
+  onChange = () => {} // called with the change when the picture goes one change on
+
+  // Listens for ever. The server tells everything again after an interruption.
+  async follow() {
+    for (;;) {
+      const ending = new AbortController()
+      const expectMore = () => {
+        clearTimeout(this.watchdog)
+        this.watchdog = setTimeout(() => ending.abort(), SILENCE_MS)
+      }
+      try {
+        expectMore()
+        await readLines('story', (line) => {
+          expectMore()
+          this.receive(JSON.parse(line))
+        }, ending.signal)
+        this.problem = 'The server of this page has ended.'
+      } catch (error) {
+        this.problem = error.status ? error.message : 'Nobody answers.'
+      }
+      this.onUpdate()
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+    }
+  }
+
+  receive({ objects, changes = [], isSilent, ...news }) {
+    Object.assign(this, news)
+    if (isSilent !== undefined) this.problem = isSilent ? 'The API server does not answer.' : ''
+    if (objects) this.begin(objects, changes)
+    else {
+      this.add(changes)
+      if (this.speed === 'live') this.go(this.changes.length)
+    }
+    this.onUpdate()
+  }
+
+  begin(objects, changes) {
+    this.kinds = new Map()
+    this.lists = new Map()
+    this.show(objects)
+    this.changes = []
+    this.position = 0
+    this.add(changes)
+    this.go(this.changes.length, false)
+    if (this.isKnown) return
+    this.isKnown = true
+    const nodes = this.list('Node').length
+    const lately = this.changes.filter(({ time }) => time > Date.now() / 1000 - 60).length
+    this.setSpeed(nodes <= FEW_NODES && lately < QUIET ? 'slow' : 'live')
+  }
+
+  // What comes without a line is shown together with the change before.
+  add(changes) {
+    for (const change of changes) {
+      const last = this.changes.at(-1)
+      if (change.verb) this.changes.push(change)
+      else {
+        if (this.isNow) {
+          const old = this.show(change.objects)
+          if (last) last.old = { ...old, ...last.old }
+        }
+        if (last) Object.assign(last.objects, change.objects)
+      }
+    }
+    const surplus = this.changes.length - MAX_CHANGES
+    if (surplus > 0) {
+      if (this.position < surplus) this.go(surplus, false)
+      this.changes.splice(0, surplus)
+      this.position -= surplus
+    }
+  }
+
+  go(position, isSeen = true) {
+    const goal = Math.max(0, Math.min(position, this.changes.length))
+    while (this.position < goal) {
+      const change = this.changes[this.position++]
+      change.old = this.show(change.objects)
+      if (isSeen) this.onChange(change)
+    }
+    while (this.position > goal) this.show(this.changes[--this.position].old)
+    this.onUpdate()
+  }
+
+  // Returns what was shown before.
+  show(objects) {
+    const old = {}
+    for (const [key, object] of Object.entries(objects)) {
+      const kind = kindOf(key)
+      if (!this.kinds.has(kind)) this.kinds.set(kind, new Map())
+      const known = this.kinds.get(kind)
+      old[key] = known.get(key) || null
+      if (object) known.set(key, object)
+      else known.delete(key)
+      this.lists.delete(kind)
+    }
+    return old
+  }
+
+  setSpeed(speed) {
+    this.speed = speed
+    clearTimeout(this.timer)
+    if (speed === 'live') this.go(this.changes.length)
+    if (speed === 'slow') this.walk()
+    this.onUpdate()
+  }
+
+  walk() {
+    const waiting = this.changes.length - this.position
+    if (waiting) this.go(this.position + 1)
+    this.timer = setTimeout(() => this.walk(), waiting ? SLOW_MS / Math.max(1, waiting / HURRY) : 100)
+  }
+
+  get isNow() {
+    return this.position === this.changes.length
+  }
+
+  find(key) {
+    return this.kinds.get(kindOf(key))?.get(key)
+  }
+
+  // [key, object] of a kind, in the order of their names. They are kept in this order, so that sorting them again is fast.
+  list(kind) {
+    if (!this.lists.has(kind)) {
+      const list = [...(this.kinds.get(kind) || [])].sort(([one], [other]) => compare(one, other))
+      this.kinds.set(kind, new Map(list))
+      this.lists.set(kind, list)
+    }
+    return this.lists.get(kind)
+  }
+}

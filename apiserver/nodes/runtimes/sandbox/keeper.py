@@ -1,0 +1,285 @@
+"""The keeper: the process that holds a node's namespaces. It creates sockets and networks for pods, and starts their programs.
+
+It is process 1 of the node's process namespace. When the program that started it ends, even by SIGKILL, the keeper reads the end
+of its requests and ends too, and the kernel kills everything in the namespace.
+
+On nodes for programs of this machine, it stays in the machine's mount namespace. With a copy, file systems would stay in use
+after the machine has unmounted them.
+
+It processes messages from two unix sockets, one at a time:
+
+    requests   [verb, argument, …] and descriptors   →  [result] or [null, errno, text]
+               a message {"ended": [[process id, exit code], …]} when programs have ended
+    sockets    [pod or "", family, type]             →  a new socket of that pod's network, or of the node's; or an error text
+
+Only the standard library is loaded, so that it starts at once and needs little memory (python -I -S).
+"""
+
+from __future__ import annotations
+
+import array
+import json
+import os
+import resource
+import select
+import signal
+import socket
+import sys
+
+from apiserver.nodes.runtimes.sandbox import kernel, netlink
+from apiserver.nodes.runtimes.sandbox.mounts import (
+    MemoryVolumes,
+    bind,
+    mount_memory,
+    open_processes,
+    protect_new_mounts,
+)
+from apiserver.nodes.runtimes.sandbox.program import Streams, close_others, run
+from apiserver.nodes.runtimes.sandbox.safe_open import resolve_beneath
+from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage, read_written
+
+BRIDGE = "pods0"
+MAX_MESSAGE_BYTES = 65536
+MAX_DESCRIPTORS = 8
+_POD_NAMESPACES = {"net": kernel.NEW_NETWORK, "uts": kernel.NEW_HOSTNAME, "ipc": kernel.NEW_IPC}
+
+
+class Keeper:
+    """has_mounts: this process has a mount namespace of its own."""
+
+    def __init__(self, requests: socket.socket, *, has_mounts: bool) -> None:
+        self._requests = requests
+        self._own = _open_namespaces()
+        self._own_processes = os.open("/proc/self/ns/pid", os.O_RDONLY)
+        self._pods: dict[str, dict[int, int]] = {}
+        self._programs: set[int] = set()
+        self._has_mounts = has_mounts
+        self._processes = "/proc" if has_mounts else open_processes()
+        self._memory_volumes = MemoryVolumes()
+        self._interfaces = 0
+
+    # Requests ---------------------------------------------------------------------------------------------------------
+
+    def do_open_bridge(self, address: str, prefix_length: int) -> None:
+        """Also turns on the forwarding of packets between pods, for Services, and turns off ICMP redirects."""
+        netlink.set_up("lo")
+        netlink.create_bridge(BRIDGE)
+        netlink.add_address(BRIDGE, address, prefix_length)
+        netlink.set_up(BRIDGE)
+        _write("/proc/sys/net/ipv4/ip_forward", "1")
+        for interface in ("all", BRIDGE):
+            _write(f"/proc/sys/net/ipv4/conf/{interface}/send_redirects", "0")
+
+    def do_add_address(self, address: str) -> None:
+        netlink.add_address(BRIDGE, address, 32)
+
+    def do_remove_address(self, address: str) -> None:
+        netlink.remove_address(BRIDGE, address, 32)
+
+    def do_add_route(self, network: str, prefix_length: int) -> None:
+        netlink.add_route(network, prefix_length, device=BRIDGE)
+
+    def do_mount_memory(self, directory: str, options: str, sub_path: str) -> str:
+        """Returns the path of the directory sub_path. The file system ends when its own directory is deleted."""
+        mount = mount_memory if self._has_mounts else self._memory_volumes.mount
+        return mount(directory, options, sub_path)
+
+    def do_resolve(self, volume: str, path: str) -> str:
+        return resolve_beneath(volume, path)
+
+    def do_bind(self, volume: str, sub_path: str, target: str) -> None:
+        """See `bind`. The mount ends when the target is deleted."""
+        bind(volume, sub_path, target)
+
+    def do_add_pod(
+        self, pod: str, hostname: str, address: str, prefix_length: int, gateway: str, settings: dict[str, str]
+    ) -> None:
+        """Creates the namespaces and the network of a pod. address "": the pod shares the node's network. settings: sysctls."""
+        kernel.unshare(kernel.NEW_HOSTNAME | kernel.NEW_IPC | (kernel.NEW_NETWORK if address else 0))
+        try:
+            socket.sethostname(hostname)
+            self._pods[pod] = _open_namespaces()
+            if address:
+                netlink.set_up("lo")
+                for name, value in {"net.ipv4.ip_unprivileged_port_start": "0", **settings}.items():
+                    _write("/proc/sys/" + name.replace(".", "/"), value)
+                self._connect(self._pods[pod][kernel.NEW_NETWORK])
+                netlink.add_address("eth0", address, prefix_length)
+                netlink.set_up("eth0")
+                netlink.add_route("0.0.0.0", 0, gateway=gateway)
+        except BaseException:
+            self.do_remove_pod(pod)
+            raise
+        finally:
+            _enter(self._own)
+
+    def _connect(self, network: int) -> None:
+        kernel.enter(self._own[kernel.NEW_NETWORK], kernel.NEW_NETWORK)
+        self._interfaces += 1
+        netlink.create_pair(f"pod{self._interfaces}", BRIDGE, network)
+        kernel.enter(network, kernel.NEW_NETWORK)
+
+    def do_remove_pod(self, pod: str) -> None:
+        """The kernel removes the pod's network when the last program in it has ended."""
+        for descriptor in self._pods.pop(pod, {}).values():
+            os.close(descriptor)
+
+    def do_start(self, pod: str, within: int, *streams: int) -> int:
+        """Starts a program in a pod and returns its process id. pod "": in the node's own namespaces.
+
+        It is process 1 of a new process namespace, or one more process in the namespace of the program `within`.
+        """
+        if not pod:
+            return self._fork(Streams(*streams), {})
+        if within:
+            return self._fork_in(within, Streams(*streams), self._namespaces(pod))
+        kernel.unshare(kernel.NEW_PROCESSES)
+        try:
+            return self._fork(Streams(*streams), self._namespaces(pod))
+        finally:
+            kernel.enter(self._own_processes, kernel.NEW_PROCESSES)
+
+    def _namespaces(self, pod: str) -> dict[int, int]:
+        mounts = self._memory_volumes.namespace
+        return self._pods[pod] if mounts is None else {**self._pods[pod], kernel.NEW_MOUNTS: mounts}
+
+    def do_join(self, process: int, *streams: int) -> int:
+        """Starts a program beside another one, in all of its namespaces."""
+        return self._fork_in(process, Streams(*streams))
+
+    def _fork_in(self, process: int, streams: Streams, namespaces: dict[int, int] | None = None) -> int:
+        """Starts a program in the process namespace of another one. namespaces: None for those of the process."""
+        self._check(process)
+        target = kernel.open_process(process)
+        try:
+            kernel.enter(target, kernel.NEW_PROCESSES)
+            return self._fork(streams, namespaces or {sum(_POD_NAMESPACES.values()) | kernel.NEW_MOUNTS: target})
+        finally:
+            kernel.enter(self._own_processes, kernel.NEW_PROCESSES)
+            os.close(target)
+
+    def _fork(self, streams: Streams, namespaces: dict[int, int]) -> int:
+        process = os.fork()
+        if process == 0:
+            run(streams, namespaces)
+        self._programs.add(process)
+        return process
+
+    def do_signal(self, process: int, number: int) -> None:
+        self._check(process)
+        os.kill(process, number)
+
+    def _check(self, process: int) -> None:
+        if process not in self._programs:
+            raise ProcessLookupError(3, "the process has ended")
+
+    def do_usage(self, *arguments: int) -> None:
+        """Writes the usage of programs to a file, because it can be too long for a message.
+
+        arguments: process ids, by default those of all running programs; the file.
+        """
+        *processes, file = arguments
+        with open(file, "w", closefd=False) as found:
+            usage = read_usage(processes or self._programs, self._processes)
+            for process in self._programs.intersection(usage):
+                time_ns, memory_bytes = usage[process]
+                usage[process] = time_ns, memory_bytes + read_written(process, self._processes)
+            json.dump(usage, found)
+
+    def do_memory(self, process: int) -> int:
+        written_bytes = read_written(process, self._processes) if process in self._programs else 0
+        return read_own_memory(process, self._processes, written_bytes)
+
+    # The loop ---------------------------------------------------------------------------------------------------------
+
+    def answer(self) -> bool:
+        """Answers one request. Returns False if there will be no more."""
+        message, descriptors, _, _ = socket.recv_fds(self._requests, MAX_MESSAGE_BYTES, MAX_DESCRIPTORS)
+        for descriptor in descriptors:
+            os.set_inheritable(descriptor, False)
+        if not message:
+            return False
+        verb, *arguments = json.loads(message)
+        try:
+            result = [getattr(self, "do_" + verb)(*arguments, *descriptors)]
+        except Exception as error:
+            result = [None, getattr(error, "errno", None) or 0, f"{verb}: {getattr(error, 'strerror', None) or error}"]
+        for descriptor in descriptors:
+            os.close(descriptor)
+        self._requests.send(json.dumps(result).encode())
+        return True
+
+    def report_ended(self) -> None:
+        """Reports all ended programs in one message, so that the socket does not fill up while the other side is busy."""
+        ended = []
+        while self._programs:
+            process, status = os.waitpid(-1, os.WNOHANG)
+            if not process:
+                break
+            if process in self._programs:  # others are orphans of the node's own programs
+                self._programs.remove(process)
+                code = os.waitstatus_to_exitcode(status)
+                ended.append([process, code if code >= 0 else 128 - code])
+        if ended:
+            self._requests.send(json.dumps({"ended": ended}).encode())
+
+    def protect_new_mounts(self) -> None:
+        """Call it when the machine has mounted or unmounted something."""
+        protect_new_mounts(self._processes, self._programs, [self._memory_volumes.namespace])
+
+    def give_socket(self, sockets: socket.socket) -> None:
+        pod, family, kind = json.loads(sockets.recv(MAX_MESSAGE_BYTES))
+        try:
+            kernel.enter((self._pods[pod] if pod else self._own)[kernel.NEW_NETWORK], kernel.NEW_NETWORK)
+            with socket.socket(family, kind) as made:
+                rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [made.fileno()]))]
+                sockets.sendmsg([b"ok"], rights)
+        except (OSError, KeyError) as error:
+            sockets.send(f"no socket: {error!r}".encode())
+        finally:
+            kernel.enter(self._own[kernel.NEW_NETWORK], kernel.NEW_NETWORK)
+
+
+def _open_namespaces() -> dict[int, int]:
+    return {kind: os.open("/proc/self/ns/" + name, os.O_RDONLY) for name, kind in _POD_NAMESPACES.items()}
+
+
+def _enter(namespaces: dict[int, int]) -> None:
+    for kind, descriptor in namespaces.items():
+        kernel.enter(descriptor, kind)
+
+
+def _write(path: str, text: str) -> None:
+    with open(path, "w") as file:
+        file.write(text)
+
+
+def main() -> None:
+    """Started with the numbers of the two sockets as arguments, and "has-mounts" if it has a mount namespace of its own."""
+    numbers = [*map(int, sys.argv[1:3])]
+    close_others(*numbers)
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # for all pods, and inherited by them
+    requests, sockets = (socket.socket(fileno=number) for number in numbers)
+    for given in (requests, sockets):
+        given.set_inheritable(False)
+    woken, wakes = socket.socketpair()
+    wakes.setblocking(False)
+    woken.setblocking(False)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.set_wakeup_fd(wakes.fileno(), warn_on_full_buffer=False)
+    keeper = Keeper(requests, has_mounts="has-mounts" in sys.argv)
+    requests.send(b"[true]")
+    mounts = open("/proc/self/mountinfo")  # noqa: SIM115
+    while True:
+        ready, _, changed = select.select([requests, sockets, woken], [], [mounts])
+        if changed:
+            keeper.protect_new_mounts()
+        if requests in ready and not keeper.answer():
+            return
+        if sockets in ready:
+            keeper.give_socket(sockets)
+        if woken in ready:
+            woken.recv(4096)
+            keeper.report_ended()

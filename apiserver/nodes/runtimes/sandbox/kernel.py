@@ -1,0 +1,223 @@
+"""Linux system calls that the module `os` lacks, in Python 3.11 or in that of conda-forge, by calls of the C library.
+
+Each raises OSError.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import re
+import stat
+import struct
+import sys
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+NEW_MOUNTS, NEW_HOSTNAME, NEW_IPC, NEW_USERS, NEW_PROCESSES, NEW_NETWORK = (
+    0x00020000, 0x04000000, 0x08000000, 0x10000000, 0x20000000, 0x40000000,
+)  # fmt: skip
+"""Kinds of namespaces, for `unshare` and `enter`."""
+
+READ_ONLY, NO_DEVICES, REMOUNT, BIND, MOVE, RECURSIVE, PRIVATE = 0x1, 0x4, 0x20, 0x1000, 0x2000, 0x4000, 0x40000
+"""Flags of `mount`."""
+
+_DETACH = 2
+_SET_SUBREAPER, _DROP_FROM_BOUNDING_SET = 36, 24
+_PTRACE, _ADMIN = 19, 21
+_KEPT = {0, 1, 3, 4, 5, 6, 7, 8, 10, 13, 18, 29, 31}
+"""Capabilities: to change files and ids, to end processes, to listen on ports below 1024. Source: capabilities(7)."""
+_MOUNT_SETATTR, _WHOLE_TREE = 442, 0x8000
+_FLAGS = {b"ro": READ_ONLY, b"nosuid": 0x2, b"nodev": NO_DEVICES, b"noexec": 0x8}
+UNREACHABLE = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.EINVAL)
+"""Errors for a mount that is below another one, so that no program can reach it."""
+_CREATE_RULESET = 444
+_ADD_RULE = 445
+_RESTRICT_SELF = 446
+_GET_VERSION = 1
+_PIDFD_OPEN = 434
+_BELOW_PATH = 1
+_CHANGE_FILES, _CHANGE_DIRS, _READ_FILES = 0x4002, 0x3FF0, 0x4
+"""Rights of Landlock: to write and truncate files; to create, remove and move what is in a directory; to read files."""
+_SCOPES = 0x3
+"""Landlock rejects signals, and connections to abstract unix sockets, of programs outside."""
+_NO_NEW_PRIVILEGES = 38
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def _check(result: int, *names: str) -> None:
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), *names)
+
+
+def call(number: int, *arguments: object) -> int:
+    """Makes a system call that the C library lacks."""
+    result = int(_libc.syscall(number, *arguments))
+    _check(result)
+    return result
+
+
+def unshare(kinds: int) -> None:
+    """Moves this process into new namespaces. With NEW_PROCESSES it stays, and its next child is process 1 of the new one."""
+    _check(_libc.unshare(kinds))
+
+
+def unshare_users() -> None:
+    """Moves this process, of root, into a new user namespace with the same ids.
+
+    Root keeps the permissions for files there, but has no rights over the machine's mounts, devices and settings.
+    """
+    waiting, ready = os.pipe()
+    owner, child = os.getpid(), os.fork()
+    if child == 0:  # which stays outside, because only a process there may allow all ids
+        os.close(ready)
+        os.read(waiting, 1)
+        for name in ("uid_map", "gid_map"):
+            with open(f"/proc/self/{name}") as own, open(f"/proc/{owner}/{name}", "w") as written:
+                ranges = [line.split() for line in own]
+                written.write("".join(f"{first} {first} {count}\n" for first, _, count in ranges))
+        os._exit(0)
+    os.close(waiting)
+    unshare(NEW_USERS)
+    os.close(ready)
+    if os.waitpid(child, 0)[1]:
+        raise PermissionError(errno.EPERM, "cannot keep the ids of users in a user namespace")
+
+
+def open_process(process: int) -> int:
+    """Returns a pidfd."""
+    return call(_PIDFD_OPEN, process, 0)
+
+
+def enter(namespace: int, kinds: int) -> None:
+    """Enters existing namespaces. namespace: a descriptor of /proc/PID/ns/…, or a pidfd for those of a process."""
+    _check(_libc.setns(namespace, kinds))
+
+
+def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str = "") -> None:
+    texts = map(os.fsencode, (source, target, kind, options))
+    source_bytes, target_bytes, kind_bytes, option_bytes = texts
+    _check(_libc.mount(source_bytes, target_bytes, kind_bytes, flags, option_bytes), target)
+
+
+class Mount(NamedTuple):
+    """A mount. flags: READ_ONLY and others. is_slave: what the machine mounts in it and unmounts changes here, too.
+
+    source: a device, or the name that was given for a file system without one.
+    """
+
+    number: int
+    parent: int
+    path: str
+    flags: int
+    is_slave: bool
+    source: str
+
+
+def read_mounts(process: str = "/proc/self") -> list[Mount]:
+    """Returns the mounts that a process sees. Source of the format: proc_pid_mountinfo(5)."""
+    found = []
+    with open(process + "/mountinfo", "rb") as lines:
+        for line in lines:
+            number, parent, _, _, path, options, *tags = line.split()
+            unescaped = re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), path)
+            flags = sum(_FLAGS.get(option, 0) for option in options.split(b","))
+            end = tags.index(b"-")
+            is_slave, source = any(tag.startswith(b"master:") for tag in tags[:end]), os.fsdecode(tags[end + 2])
+            found.append(Mount(int(number), int(parent), os.fsdecode(unescaped), flags, is_slave, source))
+    return found
+
+
+def make_read_only(target: str, flags: int) -> None:
+    """Makes one mount read-only. flags: those that it has; an ordinary user may not clear them."""
+    mount("", target, flags=REMOUNT | BIND | READ_ONLY | flags)
+
+
+def make_tree_read_only(target: str, flags: int = 0) -> None:
+    """Makes a mount, and everything mounted in it, read-only. flags: further ones for all of them."""
+    attributes = struct.pack("=QQQQ", READ_ONLY | flags, 0, 0, 0)
+    if _libc.syscall(_MOUNT_SETATTR, -1, os.fsencode(target), _WHOLE_TREE, attributes, len(attributes)) == 0:
+        return
+    for each in read_mounts():  # Linux before 5.12 has no mount_setattr
+        if (each.path + "/").startswith(target + "/"):
+            try:
+                make_read_only(each.path, each.flags | flags)
+            except OSError as error:
+                if error.errno not in UNREACHABLE:
+                    raise
+
+
+def change_root(directory: str, old: str) -> None:
+    """Makes a mounted directory the root directory. The old one is found at `old`, a directory in it."""
+    _check(_libc.pivot_root(os.fsencode(directory), os.fsencode(directory + old)), directory)
+    os.chdir("/")
+
+
+def detach(target: str) -> None:
+    """Unmounts a directory and everything mounted in it, as soon as it is no longer used."""
+    _check(_libc.umount2(os.fsencode(target), _DETACH), target)
+
+
+def adopt_orphans() -> None:
+    """Makes descendants of this process its children when their parent ends."""
+    _check(_libc.prctl(_SET_SUBREAPER, 1, 0, 0, 0))
+
+
+def give_up_mounting() -> None:
+    """The next program of this process cannot change mounts, nor look into processes that can."""
+    for capability in (_PTRACE, _ADMIN):
+        _check(_libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0))
+
+
+def give_up_machine() -> None:
+    """The next program of this process has no rights over the machine, such as its disks and network, even as root.
+
+    It keeps the capabilities that container runtimes give by default, except that to make device files.
+    """
+    for capability in set(range(64)) - _KEPT:
+        _libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0)  # fails for ordinary users, who have none
+
+
+def reject_new_privileges() -> None:
+    """From now on, no program gets privileges from its file, as `sudo` does. Ordinary users must do this before they restrict."""
+    _check(_libc.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
+
+
+def can_restrict_writing() -> bool:
+    """Whether `restrict_files` works: on Linux 6.2 and newer, unless Landlock is turned off or a container forbids it."""
+    return _landlock_version() >= 3
+
+
+def can_restrict_signals() -> bool:
+    """Whether `restrict_files` also rejects signals: on Linux 6.12 and newer."""
+    return _landlock_version() >= 6
+
+
+def _landlock_version() -> int:
+    return int(_libc.syscall(_CREATE_RULESET, None, 0, _GET_VERSION)) if sys.platform == "linux" else 0
+
+
+def restrict_files(writable: Collection[int], readable: Iterable[int]) -> None:
+    """From now on, this process and its children can only change and read these open files, and directories with all they contain.
+
+    They can still list all directories, and change the permissions and times of all files. Needs no rights. Source: landlock(7).
+    """
+    rights = struct.pack("=Q", _CHANGE_FILES | _CHANGE_DIRS | _READ_FILES)
+    if can_restrict_signals():
+        rights += struct.pack("=QQ", 0, _SCOPES)
+    rules = _libc.syscall(_CREATE_RULESET, rights, len(rights), 0)
+    _check(rules)
+    for descriptor in writable:
+        directories = _CHANGE_DIRS if stat.S_ISDIR(os.fstat(descriptor).st_mode) else 0
+        _allow(rules, descriptor, _CHANGE_FILES | directories | _READ_FILES)
+    for descriptor in readable:
+        _allow(rules, descriptor, _READ_FILES)
+    reject_new_privileges()
+    _check(_libc.syscall(_RESTRICT_SELF, rules, 0))
+    os.close(rules)
+
+
+def _allow(rules: int, descriptor: int, rights: int) -> None:
+    _check(_libc.syscall(_ADD_RULE, rules, _BELOW_PATH, struct.pack("=Qi", rights, descriptor), 0))

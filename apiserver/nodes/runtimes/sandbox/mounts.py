@@ -1,0 +1,175 @@
+"""Mounts of containers that do not change with their own file system: volumes in memory, and what the machine mounts later.
+
+The keeper stays in the machine's mount namespace, where it has no rights. If it left this namespace, it could not return. So
+children do all work in others.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import stat
+from collections.abc import Callable, Collection
+from contextlib import suppress
+
+from apiserver.nodes.runtimes.sandbox import kernel
+from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
+
+MEMORY_VOLUME = "memory-volume"
+"""The source of mounts that the node has made for volumes of pods. They are not the machine's."""
+
+
+def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[int]]:
+    """Returns the text and the open files that `work` returns in a child process. Raises its OSError."""
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    child = os.fork()
+    if child == 0:
+        try:
+            text, files = work()
+            socket.send_fds(theirs, [json.dumps([text]).encode()], files)
+        except OSError as error:
+            theirs.send(json.dumps([error.errno, error.strerror]).encode())
+        finally:
+            os._exit(0)
+    theirs.close()
+    with ours:
+        response, files, _, _ = socket.recv_fds(ours, 65536, 1)
+    os.waitpid(child, 0)
+    text, *more = json.loads(response or b'[0, "a process of the node has ended"]')
+    if more:
+        raise OSError(text, *more)
+    for file in files:
+        os.set_inheritable(file, False)
+    return text, files
+
+
+def open_processes() -> str:
+    """Mounts /proc for the processes of this process namespace. Returns its path, which only this process can use."""
+
+    def work() -> tuple[str, list[int]]:
+        kernel.unshare(kernel.NEW_MOUNTS)
+        kernel.mount("proc", "/proc", "proc")
+        return "", [os.open("/proc", os.O_RDONLY)]
+
+    return f"/proc/self/fd/{run_in_child(work)[1][0]}"
+
+
+class MemoryVolumes:
+    """Volumes in memory. Each is mounted at a directory of the machine, and ends when this directory is deleted.
+
+    namespace: the mount namespace in which containers find them; None if there are none.
+    """
+
+    def __init__(self) -> None:
+        self._directories: set[str] = set()
+        self._namespace: int | None = None
+
+    @property
+    def namespace(self) -> int | None:
+        self._directories = {directory for directory in self._directories if os.path.isdir(directory)}
+        if self._namespace is not None and not self._directories:
+            os.close(self._namespace)
+            self._namespace = None
+        return self._namespace
+
+    def mount(self, directory: str, options: str, sub_path: str) -> str:
+        """See `mount_memory`."""
+        existing = self.namespace
+
+        def work() -> tuple[str, list[int]]:
+            if existing is None:
+                kernel.unshare(kernel.NEW_MOUNTS)
+            else:
+                kernel.enter(existing, kernel.NEW_MOUNTS)
+            path = mount_memory(directory, options, sub_path)
+            return path, [os.open("/proc/self/ns/mnt", os.O_RDONLY)] if existing is None else []
+
+        path, new = run_in_child(work)
+        self._directories.add(os.path.realpath(directory))
+        self._namespace = new[0] if new else existing
+        return path
+
+
+def mount_memory(directory: str, options: str, sub_path: str) -> str:
+    """Mounts a file system in memory, unless there is one. Returns `make_dir` of sub_path."""
+    root = os.path.realpath(directory)
+    if not os.path.ismount(root):
+        kernel.mount(MEMORY_VOLUME, root, "tmpfs", options=options)
+    return make_dir(root, sub_path)
+
+
+def bind(volume: str, sub_path: str, target: str) -> None:
+    """Mounts a file or directory of a volume at a new path, where no container can replace it. It follows no links."""
+    with open_beneath(volume, sub_path) as source:
+        is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
+        with open_beneath("/", target, make="directory" if is_dir else "file") as place:
+            kernel.mount(path_of(source), path_of(place), flags=kernel.BIND | kernel.RECURSIVE)
+
+
+def protect_new_mounts(directory: str, programs: Collection[int], others: Collection[int | None]) -> None:
+    """Makes read-only what the machine has mounted in read-only directories of containers.
+
+    If the kernel rejects it, because a program has already opened a file there to write to it, its container is killed. So is a
+    program that this user may run but not read, because it keeps others out of its namespace. When they start again, these mounts
+    are read-only for them.
+
+    directory: /proc of the node's processes. programs: the first process of each container, and others that the node has started.
+    others: mount namespaces that are not those of containers.
+    """
+    skipped = [os.stat("/proc/self/ns/mnt"), *(os.fstat(each) for each in others if each is not None)]
+    seen = {(each.st_dev, each.st_ino) for each in skipped}
+    found = []
+    processes = [int(name) for name in os.listdir(directory) if name.isdigit()]
+    for process in processes:
+        try:
+            own = os.stat(f"{directory}/{process}/ns/mnt")
+            if (own.st_dev, own.st_ino) not in seen and (mounts := _find_new_mounts(f"{directory}/{process}")):
+                found.append((process, os.open(f"{directory}/{process}/ns/mnt", os.O_RDONLY), mounts))
+            seen.add((own.st_dev, own.st_ino))
+        except PermissionError:
+            if process in programs:
+                os.kill(process, signal.SIGKILL)
+        except OSError:
+            pass  # it has ended
+    if not found:
+        return
+
+    def work() -> tuple[str, list[int]]:
+        writing = []
+        for process, namespace, mounts in found:
+            kernel.enter(namespace, kernel.NEW_MOUNTS)
+            for mount in mounts:
+                try:
+                    kernel.make_read_only(mount.path, mount.flags | kernel.NO_DEVICES)
+                except OSError as error:
+                    if error.errno not in kernel.UNREACHABLE:  # it is unmounted already
+                        writing.append(process)
+        return json.dumps(writing), []
+
+    for process in json.loads(run_in_child(work)[0]):
+        _kill_beside(process, directory, processes)
+    for _, namespace, _ in found:
+        os.close(namespace)
+
+
+def _kill_beside(process: int, directory: str, processes: Collection[int]) -> None:
+    """Kills everything in the process namespace of a process: with its first process, the kernel ends all others."""
+    with suppress(FileNotFoundError):
+        namespace = os.stat(f"{directory}/{process}/ns/pid")
+        for other in processes:
+            with suppress(OSError):
+                if os.path.samestat(os.stat(f"{directory}/{other}/ns/pid"), namespace):
+                    os.kill(other, signal.SIGKILL)
+
+
+def _find_new_mounts(process: str) -> list[kernel.Mount]:
+    mounts = kernel.read_mounts(process)
+    protected = {mount.number for mount in mounts if mount.is_slave and mount.flags & kernel.READ_ONLY}
+    new = []
+    for mount in mounts:  # a parent comes before its children
+        if mount.is_slave and mount.parent in protected and mount.number not in protected:
+            protected.add(mount.number)
+            new.append(mount)
+    return new

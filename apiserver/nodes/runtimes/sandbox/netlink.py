@@ -1,0 +1,97 @@
+"""Network interfaces, addresses and routes of the current network namespace, by rtnetlink messages to the kernel.
+
+Does the same as `ip link`, `ip address` and `ip route`, but without starting a program: a pod's network is ready in about 1 ms.
+Numbers and layouts: rtnetlink(7), and linux/if_link.h, if_addr.h and rtnetlink.h.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+
+_NEW_LINK = 16
+_NEW_ADDRESS = 20
+_OLD_ADDRESS = 21
+_NEW_ROUTE = 24
+_ANSWER_CREATE = 0x1 | 0x4 | 0x400  # NLM_F_REQUEST, NLM_F_ACK, NLM_F_CREATE
+_UP = 1
+_NAME, _BRIDGE, _INFO, _NAMESPACE = 3, 10, 18, 28  # attributes of a link
+_INFO_KIND = 1
+_INFO_DATA = 2
+_INFO_PORT_KIND = 4
+_INFO_PORT_DATA = 5
+_PEER, _HAIRPIN = 1, 4  # attributes of a veth pair, and of a port of a bridge
+_ADDRESS, _LOCAL_ADDRESS = 1, 2
+_DESTINATION, _DEVICE, _GATEWAY = 1, 4, 5  # attributes of a route
+
+
+def create_bridge(name: str) -> None:
+    _change_link(0, _text(_NAME, name) + _attribute(_INFO, _text(_INFO_KIND, "bridge")))
+
+
+def create_pair(name: str, bridge: str, namespace: int) -> None:
+    """Connects a network namespace to the bridge: the interface `name` here, `eth0` there.
+
+    The bridge may send a frame back to its source (hairpin), so that a pod can reach itself through a Service.
+    """
+    peer = _attribute(_PEER, _link(0) + _number(_NAMESPACE, namespace) + _text(_NAME, "eth0"))
+    info = _attribute(_INFO, _text(_INFO_KIND, "veth") + _attribute(_INFO_DATA, peer))
+    _change_link(0, _text(_NAME, name) + _number(_BRIDGE, socket.if_nametoindex(bridge)) + info, up=True)
+    hairpin = _attribute(_INFO_PORT_DATA, _attribute(_HAIRPIN, b"\1"))
+    _change_link(socket.if_nametoindex(name), _attribute(_INFO, _text(_INFO_PORT_KIND, "bridge") + hairpin))
+
+
+def set_up(name: str) -> None:
+    _change_link(socket.if_nametoindex(name), b"", up=True)
+
+
+def add_address(name: str, address: str, prefix_length: int) -> None:
+    _change_address(_NEW_ADDRESS, name, address, prefix_length)
+
+
+def remove_address(name: str, address: str, prefix_length: int) -> None:
+    _change_address(_OLD_ADDRESS, name, address, prefix_length)
+
+
+def _change_address(change: int, name: str, address: str, prefix_length: int) -> None:
+    packed = socket.inet_aton(address)
+    head = struct.pack("=BBBBI", socket.AF_INET, prefix_length, 0, 0, socket.if_nametoindex(name))
+    _ask(change, head + _attribute(_ADDRESS, packed) + _attribute(_LOCAL_ADDRESS, packed))
+
+
+def add_route(destination: str, prefix_length: int, *, gateway: str = "", device: str = "") -> None:
+    """Adds a route. prefix_length 0: the default route."""
+    head = struct.pack("=BBBBBBBBI", socket.AF_INET, prefix_length, 0, 0, 254, 3, 253 if device else 0, 1, 0)
+    target = _attribute(_DESTINATION, socket.inet_aton(destination)) if prefix_length else b""
+    interface = _number(_DEVICE, socket.if_nametoindex(device)) if device else b""
+    _ask(_NEW_ROUTE, head + target + interface + (_attribute(_GATEWAY, socket.inet_aton(gateway)) if gateway else b""))
+
+
+def _change_link(index: int, attributes: bytes, *, up: bool = False) -> None:
+    _ask(_NEW_LINK, _link(index, _UP if up else 0) + attributes)
+
+
+def _link(index: int, flags: int = 0) -> bytes:
+    return struct.pack("=BxHiII", socket.AF_UNSPEC, 0, index, flags, flags)
+
+
+def _attribute(kind: int, value: bytes) -> bytes:
+    return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
+
+
+def _number(kind: int, value: int) -> bytes:
+    return _attribute(kind, struct.pack("=I", value))
+
+
+def _text(kind: int, value: str) -> bytes:
+    return _attribute(kind, value.encode() + b"\0")
+
+
+def _ask(kind: int, body: bytes) -> None:
+    """Raises OSError if the kernel rejects."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as kernel:
+        kernel.send(struct.pack("=IHHII", 16 + len(body), kind, _ANSWER_CREATE, 1, 0) + body)
+        (error,) = struct.unpack_from("=i", kernel.recv(4096), 16)
+    if error:
+        raise OSError(-error, os.strerror(-error))

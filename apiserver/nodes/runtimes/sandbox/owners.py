@@ -1,0 +1,61 @@
+"""Lets programs give files to users that their namespace does not have: the call succeeds, and the owner stays.
+
+A pod of an ordinary user has a single user id. As root in the pod, `tar` (so `kubectl cp`), `cp -a` and many start scripts give
+files to other users, and would fail because the kernel rejects ids that it cannot translate.
+
+Sources: seccomp(2), user_namespaces(7).
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+
+from apiserver.nodes.runtimes.sandbox.seccomp import (
+    ALLOW,
+    IF_EQUAL,
+    LOAD,
+    RETURN,
+    Machine,
+    Step,
+    find_machine,
+    install,
+)
+
+_SUCCEED = 0x00050000
+"""The call returns 0, and the kernel does nothing."""
+_ARGUMENTS = 16
+"""Where the arguments are in what the filter sees. Each has 8 bytes, the low word first."""
+_UNCHANGED = 0xFFFFFFFF
+"""The id that means: keep the owner."""
+_KEEP_SPEED = 4
+"""Without this flag, Linux before 5.16 makes all processes with a filter slower."""
+
+
+def ignore_unknown_owners() -> None:
+    """From now on, in this process and its children, if it is root and the only user. Without seccomp, they are rejected."""
+    with open("/proc/self/uid_map") as ranges:
+        users = sum(int(line.split()[2]) for line in ranges)
+    if users == 1 and os.getuid() == 0:
+        with suppress(OSError):
+            machine = find_machine()
+            install([*_build_filter(machine, os.getgid())], machine, _KEEP_SPEED)
+
+
+def _build_filter(machine: Machine, group: int) -> Iterator[Step]:
+    yield LOAD, 0, 0, 4  # the architecture
+    yield IF_EQUAL, 1, 0, machine.architecture
+    yield RETURN, 0, 0, ALLOW
+    for number, argument in machine.owners.items():
+        yield LOAD, 0, 0, 0  # the number of the call
+        yield IF_EQUAL, 0, 8, number
+        yield LOAD, 0, 0, _ARGUMENTS + 8 * argument
+        yield IF_EQUAL, 1, 0, 0  # root
+        yield IF_EQUAL, 0, 4, _UNCHANGED
+        yield LOAD, 0, 0, _ARGUMENTS + 8 * (argument + 1)
+        yield IF_EQUAL, 1, 0, group
+        yield IF_EQUAL, 0, 1, _UNCHANGED
+        yield RETURN, 0, 0, ALLOW
+        yield RETURN, 0, 0, _SUCCEED
+    yield RETURN, 0, 0, ALLOW

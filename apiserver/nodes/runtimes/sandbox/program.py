@@ -1,0 +1,213 @@
+"""Turns a forked process into a program of a pod."""
+
+from __future__ import annotations
+
+import array  # noqa: F401 - for socket.send_fds, which imports it only when the program does not see Python's files any more
+import contextlib
+import errno
+import fcntl
+import json
+import os
+import signal
+import socket
+import sys
+import termios
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
+from types import MappingProxyType
+from typing import NamedTuple, NoReturn
+
+from apiserver.nodes.runtimes.sandbox import kernel
+from apiserver.nodes.runtimes.sandbox.owners import ignore_unknown_owners
+from apiserver.nodes.runtimes.sandbox.rootfs import Volume, change_root
+from apiserver.nodes.runtimes.sandbox.seccomp import leave_keyring
+
+
+class Program(NamedTuple):
+    """A program to start. It is passed on as JSON.
+
+    user, group  the ids that the program sees as its own; its rights are those of the user who runs the node
+    volumes      None: it keeps the current root directory
+    files        contents by path, such as /etc/resolv.conf
+    terminal     it gets a new terminal. Its standard input is a unix socket, through which our end of the terminal is sent
+    read_only    it can only write to its volumes
+    oom_score    see ContainerConfig; an ordinary user can only raise it
+    hidden       files and directories that it cannot read, except in volumes; see kvcluster/process/private_dir.py
+    """
+
+    command: list[str]
+    env: dict[str, str]
+    directory: str = "/"
+    user: int = 0
+    group: int = 0
+    volumes: list[Volume] | None = None
+    files: Mapping[str, str] = MappingProxyType({})
+    terminal: bool = False
+    read_only: bool = False
+    oom_score: int = 0
+    hidden: Sequence[str] = ()
+
+    def encode(self) -> bytes:
+        return json.dumps(self, default=dict).encode()
+
+
+def decode_program(data: bytes) -> Program:
+    program = Program(*json.loads(data))
+    return program._replace(volumes=None if program.volumes is None else [Volume(*each) for each in program.volumes])
+
+
+class Streams(NamedTuple):
+    """Descriptors for a new program. trouble: gets the error, as JSON [number, text, file], if the program cannot be started."""
+
+    program: int
+    stdin: int
+    stdout: int
+    stderr: int
+    trouble: int
+
+
+class Allowed(NamedTuple):
+    """What a program can use without namespaces. writable, readable: open files and directories. hidden: paths.
+
+    It can read all files that are not hidden. What is in readable or writable directories is not hidden.
+    """
+
+    writable: Sequence[int]
+    readable: Sequence[int]
+    hidden: Sequence[str]
+
+    @property
+    def opened(self) -> tuple[int, ...]:
+        return *self.writable, *self.readable
+
+
+def run(streams: Streams, namespaces: dict[int, int], allowed: Allowed | None = None) -> NoReturn:
+    """Runs the program that streams.program contains, in this process. namespaces: descriptors by kind, to enter first.
+
+    allowed: None for all files that this process can use.
+    """
+    try:
+        with open(streams.program, "rb") as file:
+            file.seek(0)
+            program = decode_program(file.read())
+        close_others(*streams, *namespaces.values(), *(allowed.opened if allowed else ()))
+        if program.oom_score > 0:
+            _raise_oom_score(program.oom_score)
+        _take_streams(streams)
+        if allowed is None:  # else the supervisor has forbidden to use keys
+            leave_keyring()
+        sys.meta_path.clear()  # from now on, a container may have replaced the files of Python's modules
+        for kinds, descriptor in namespaces.items():
+            kernel.enter(descriptor, kinds)
+        if program.volumes is not None:
+            change_root(program.volumes, dict(program.files), program.hidden, read_only=program.read_only)
+        if program.terminal:
+            _take_terminal()
+        if namespaces:
+            kernel.give_up_mounting()
+        if allowed is not None:
+            kernel.give_up_machine()
+            terminal = [0] if program.terminal else []
+            kernel.restrict_files(
+                [*allowed.writable, *terminal],
+                chain(allowed.readable, _open_all_but([*map(os.path.realpath, allowed.hidden)])),
+            )
+            for descriptor in allowed.opened:
+                os.close(descriptor)
+        if program.user or program.group:
+            _change_user(program.user, program.group)
+        if namespaces:
+            ignore_unknown_owners()
+        with contextlib.suppress(OSError):
+            os.makedirs(program.directory, exist_ok=True)
+        os.chdir(program.directory)
+        os.execve(_find(program.command[0], program.env.get("PATH", os.defpath)), program.command, program.env)
+    except BaseException as error:
+        if isinstance(error, OSError):
+            problem = [error.errno, error.strerror, os.fsdecode(error.filename or "")]
+        else:
+            problem = [errno.EINVAL, str(error), ""]
+        os.write(streams.trouble, json.dumps(problem).encode())
+    os._exit(128)
+
+
+def _open_all_but(hidden: Sequence[str], directory: str = "/") -> Iterator[int]:
+    """Opens files and directories, one at a time, that together contain everything in `directory` except hidden ones.
+
+    hidden: paths without links.
+    """
+    for entry in os.scandir(directory):
+        if entry.path in hidden or entry.is_symlink():
+            continue
+        with contextlib.suppress(OSError):  # it was deleted, or this user may not read it either
+            if inner := [path for path in hidden if path.startswith(entry.path + "/")]:
+                yield from _open_all_but(inner, entry.path)
+                continue
+            descriptor = os.open(entry.path, os.O_PATH | os.O_NOFOLLOW)
+            try:
+                yield descriptor
+            finally:
+                os.close(descriptor)
+
+
+def close_others(*kept: int) -> None:
+    """Closes inherited files, such as the terminal in which the cluster was started. The standard streams stay open."""
+    for number in map(int, os.listdir("/dev/fd")):
+        if number > 2 and number not in kept:
+            with contextlib.suppress(OSError):  # the list itself, which is closed already
+                os.close(number)
+
+
+def _raise_oom_score(score: int) -> None:
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "r+") as file:  # only Linux has it
+        if int(file.read()) < score:
+            file.write(str(score))
+
+
+def _find(name: str, path: str) -> str:
+    if "/" in name:
+        return name
+    for directory in path.split(":"):
+        if os.access(f"{directory}/{name}", os.X_OK) and not os.path.isdir(f"{directory}/{name}"):
+            return f"{directory}/{name}"
+    raise FileNotFoundError(errno.ENOENT, "executable file not found in $PATH", name)
+
+
+def _take_streams(streams: Streams) -> None:
+    os.setsid()
+    for number, descriptor in enumerate((streams.stdin, streams.stdout, streams.stderr)):
+        os.dup2(descriptor, number)
+    signal.set_wakeup_fd(-1)
+    for each in (signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT):  # which Python has changed
+        signal.signal(each, signal.SIG_DFL)
+
+
+def _take_terminal() -> None:
+    """Makes the standard streams a terminal, which other programs of the container can open, too."""
+    terminal = send_terminal(0)
+    for number in (0, 1, 2):
+        os.dup2(terminal, number)
+    os.close(terminal)
+    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+
+
+def send_terminal(through: int) -> int:
+    """Opens a terminal. Sends the end of its user through a unix socket, and returns the end of the program."""
+    end, its_end = os.openpty()
+    with socket.socket(fileno=os.dup(through)) as receiver:
+        socket.send_fds(receiver, [b"terminal"], [end])
+    os.close(end)
+    return its_end
+
+
+def _change_user(user: int, group: int) -> None:
+    """Makes the program see other ids as its user and group. To the program, all other files belong to `nobody`."""
+    outer_user, outer_group = os.getuid(), os.getgid()
+    kernel.unshare(kernel.NEW_USERS)
+    for name, text in (
+        ("setgroups", "deny"),
+        ("uid_map", f"{user} {outer_user} 1"),
+        ("gid_map", f"{group} {outer_group} 1"),
+    ):
+        with open(f"/proc/self/{name}", "w") as file:
+            file.write(text)

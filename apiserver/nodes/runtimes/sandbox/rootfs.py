@@ -1,0 +1,302 @@
+"""The file system of a container: the files of this machine, a layer for changes, and the container's volumes.
+
+    /usr /etc /var …   overlays: the machine's directories can be read; changes go to a layer in memory that ends with the container
+    /dev /run /proc    new ones
+    /sys               the machine's, but read-only, as the kernel's settings below /proc
+    private files      hidden: those that programs of kvcluster have written, such as kubeconfigs
+    volumes, files     mounted at their paths, whose missing parts are created in the layer
+    /.machine          the machine's files, read-only. Links lead there from files and mounts that cannot be in an overlay
+
+So a program changes nothing of this machine but its volumes. An ordinary user can do all of this in a user namespace, in
+about 5 ms.
+
+An overlay does not show what is mounted inside its directory, and ordinary users may not create one above such mounts. So a directory
+that contains mounts is a new directory in the layer, with an overlay or a link for each name in it.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from apiserver.nodes.runtimes.sandbox import kernel
+from apiserver.nodes.runtimes.sandbox.masked_paths import READ_ONLY_PATHS
+from apiserver.nodes.runtimes.sandbox.mounts import MEMORY_VOLUME
+from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath, path_of
+
+_MACHINE, _LAYERS = "/.machine", "/.layers"
+_NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
+"""Where volumes are mounted first, because no other program can reach these paths."""
+_NEW = ("dev", "proc", "run", "sys")
+_DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
+_SYSTEM = (
+    "/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr", "/usr/local",
+    "/var", "/var/cache", "/var/lib", "/var/log", "/var/tmp",
+)  # fmt: skip
+"""Mounts that are overlays, like those that contain the user's home directory.
+
+All others are links, because an overlay would keep a file system in use when the machine unmounts it.
+"""
+_DEPTH = 4
+"""At this depth, a directory that contains mounts is a link."""
+_MANY = 200
+"""If a directory with mounts contains so many names, they are all links, because each overlay takes 0.1 ms."""
+
+
+class Volume(NamedTuple):
+    """A file or directory of this machine (source), and its path in the container (target). Both are absolute.
+
+    sub_path: a file or directory in the source. Other containers may replace what is there, so links in it are not followed.
+    """
+
+    source: str
+    target: str
+    read_only: bool = False
+    sub_path: str = ""
+
+
+def change_root(
+    volumes: list[Volume], files: dict[str, str], hidden: Sequence[str] = (), *, read_only: bool = False
+) -> None:
+    """Gives this process the file system described above. files: contents by path, unless a volume hides the path.
+
+    hidden: files and directories of the machine that it sees only in volumes. There may be nothing at some of these paths.
+    read_only: only volumes and /dev can be written to. The process needs a process namespace of its own, for /proc.
+    """
+    for volume in volumes:
+        _check_permission(volume.source)
+    volumes = [
+        Volume(
+            f"{_MACHINE}{os.path.realpath(v.source)}/{v.sub_path}".rstrip("/"), os.path.realpath(v.target), v.read_only
+        )
+        for v in volumes
+    ]
+    hiding = tuple(volume.target + "/" for volume in volumes)
+    files = {path: text for path, text in files.items() if not (os.path.realpath(path) + "/").startswith(hiding)}
+    texts = [Volume(f"{_LAYERS}/text{number}", os.path.realpath(path)) for number, path in enumerate(files)]
+    mounts = sorted([*texts, *volumes], key=lambda volume: volume.target)
+    home = os.path.realpath(os.environ.get("HOME", "/"))
+    hidden = [*dict.fromkeys(map(os.path.realpath, hidden))]
+    _start_new_root()
+    for file, text in zip(texts, files.values(), strict=True):
+        with open(file.source, "w") as written:
+            written.write(text)
+    mounted = {
+        mount.path.removeprefix(_MACHINE)
+        for mount in kernel.read_mounts()
+        if mount.path.startswith(_MACHINE + "/") and mount.source != MEMORY_VOLUME
+    }
+    view = _View(mounted, home, mounts)
+    for name in os.listdir(_MACHINE):
+        if name not in _NEW:
+            view.show("/" + name)
+    for path in hidden:
+        if not view.try_delete(path):
+            _hide(path, path)
+    for volume in mounts:
+        _mount(volume)
+    _protect_machine(view)
+    for path in hidden:
+        if os.path.lexists(_MACHINE + path):
+            _hide(path, _MACHINE + path)
+    kernel.make_tree_read_only(_MACHINE, kernel.NO_DEVICES)
+    kernel.detach(_LAYERS)  # mounts of its contents stay
+    os.rmdir(_LAYERS)
+    if read_only:
+        for path in ("/", *view.overlays, *(file.target for file in texts)):
+            kernel.make_read_only(path, 0)
+
+
+def _check_permission(path: str) -> None:
+    """Raises OSError if this user may not use a device. Otherwise the program would start, and fail for reasons of its own."""
+    mode = os.stat(path).st_mode
+    if (stat.S_ISCHR(mode) or stat.S_ISBLK(mode)) and not os.access(path, os.R_OK):
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
+
+
+def _start_new_root() -> None:
+    """Creates an empty root directory. The machine's files are at _MACHINE from now on.
+
+    One file system in memory contains everything that the container writes, so that it can be measured.
+    """
+    kernel.unshare(kernel.NEW_MOUNTS)
+    kernel.mount("container", "/tmp", "tmpfs", options="mode=755")
+    for directory in ("/tmp/root", "/tmp/root" + _MACHINE, "/tmp/root" + _LAYERS, "/tmp/dev"):
+        os.mkdir(directory)
+    kernel.mount("/tmp/root", "/tmp/root", flags=kernel.BIND)
+    kernel.change_root("/tmp/root", _MACHINE)
+    kernel.mount(_MACHINE + "/tmp", _LAYERS, flags=kernel.MOVE)
+    os.mkdir(_NEW_DIR)
+    os.mknod(_NEW_FILE)
+    _make_new_dirs()
+
+
+def _make_new_dirs() -> None:
+    for name in _NEW:
+        os.mkdir("/" + name)
+    kernel.mount("proc", "/proc", "proc")
+    kernel.mount(_LAYERS + "/dev", "/dev", flags=kernel.BIND)
+    for name in ("dev/shm", "run/lock"):
+        os.mkdir("/" + name)
+        os.chmod("/" + name, 0o1777)
+    os.mkdir("/dev/pts")
+    kernel.mount("terminals", "/dev/pts", "devpts", options="newinstance,ptmxmode=0666,mode=620")  # not the user's own
+    os.symlink("pts/ptmx", "/dev/ptmx")
+    for name in _DEVICES:
+        _mount(Volume(f"{_MACHINE}/dev/{name}", f"/dev/{name}"))
+    for name, target in (("fd", ""), ("stdin", "/0"), ("stdout", "/1"), ("stderr", "/2")):
+        os.symlink("/proc/self/fd" + target, "/dev/" + name)
+    for path in filter(os.path.exists, READ_ONLY_PATHS):
+        _mount(Volume(path, path, read_only=True))
+    _mount(Volume(_MACHINE + "/sys", "/sys", read_only=True))
+
+
+def _protect_machine(view: _View) -> None:
+    """Makes _MACHINE read-only. Directories of which the container has its own are the same there."""
+    # A mount on a socket would keep its file system in use when the machine unmounts it.
+    own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
+    for path in own:
+        with suppress(FileNotFoundError):  # the machine has just deleted it
+            kernel.mount(path, _MACHINE + path, flags=kernel.BIND)
+    below_own = tuple(path + "/" for path in own)
+    for path in sockets:
+        if not path.startswith(below_own):
+            with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # programs cannot reach it either
+                kernel.mount("/dev/null", _MACHINE + path, flags=kernel.BIND)
+
+
+def _hide(path: str, shown: str) -> None:
+    """Puts an empty file or directory in place of a private one. shown: where the container sees it."""
+    if os.path.realpath(shown) != shown:  # behind a link to _MACHINE, where it is hidden, too
+        return
+    with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # programs cannot reach it either
+        source = "/dev/null"
+        if os.path.isdir(shown):
+            source = f"{_LAYERS}/private{len(os.listdir(_LAYERS))}"
+            os.mkdir(source)
+        elif path == shown and not os.path.lexists(path):  # the machine may create it later
+            os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
+        kernel.mount(source, shown, flags=kernel.BIND)
+
+
+def _find_sockets() -> list[str]:
+    """The paths of the unix sockets at which programs of the machine listen. Source of the format: proc_net(5)."""
+    with suppress(OSError), open(_MACHINE + "/proc/1/net/unix", errors="surrogateescape") as file:
+        return [line[line.index(" /") + 1 :].rstrip("\n") for line in file if " /" in line]
+    return []
+
+
+def _mount(volume: Volume) -> None:
+    """Mounts a volume. Programs of other containers may change the directories of volumes meanwhile, so no link is followed."""
+    with open_beneath("/", volume.source) as source:
+        is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
+        place = _NEW_DIR if is_dir else _NEW_FILE
+        kernel.mount(path_of(source), place, flags=kernel.BIND | kernel.RECURSIVE)
+    if volume.read_only:
+        kernel.make_tree_read_only(place)
+    with open_beneath("/", volume.target, make="directory" if is_dir else "file") as target:
+        if not volume.read_only and os.statvfs(path_of(target)).f_flag & os.ST_RDONLY:
+            kernel.mount(
+                "", place, flags=kernel.PRIVATE | kernel.RECURSIVE
+            )  # to differ from what the machine mounts there
+        kernel.mount(place, path_of(target), flags=kernel.MOVE)
+
+
+def _make_like(volume: Volume, path: str) -> None:
+    """Makes an empty directory, or an empty file if the volume is a file."""
+    if os.path.isdir(volume.source):
+        os.makedirs(path, exist_ok=True)
+    elif not os.path.exists(path):
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o644))
+
+
+class _View:
+    """Shows the machine's files at the same paths. mounted: paths of the machine's mounts. volumes: are mounted later.
+
+    overlays: the paths of the overlays. hidden: sockets and pipes, to which a program could write although they are read-only.
+    """
+
+    def __init__(self, mounted: set[str], home: str, volumes: list[Volume]) -> None:
+        self.overlays: list[str] = []
+        self.hidden: list[str] = []
+        self._mounted = mounted
+        self._home = home
+        self._volumes = volumes
+        self._used = {path for path in mounted if path in _SYSTEM or (home + "/").startswith(path + "/")}
+
+    def show(self, path: str, depth: int = 1) -> None:
+        source = _MACHINE + path
+        if any(volume.target == path for volume in self._volumes):
+            return
+        contains_volumes = any(volume.target.startswith(path + "/") for volume in self._volumes)
+        if path in self._mounted - self._used and not contains_volumes:
+            os.symlink(source, path)  # without a look at it: a network file system may not answer
+        elif os.path.islink(source):
+            os.symlink(os.readlink(source), path)
+        elif stat.S_IFMT(os.lstat(source).st_mode) in (stat.S_IFSOCK, stat.S_IFIFO):
+            self.hidden.append(path)
+        elif not os.path.isdir(source):
+            os.symlink(source, path)
+        elif any(mount.startswith(path + "/") for mount in self._mounted):
+            if contains_volumes or depth < _DEPTH:
+                self._show_contents(path, depth)
+            else:
+                os.symlink(source, path)
+        elif depth <= _DEPTH and self.is_used(path) and self._add_overlay(path):
+            self.overlays.append(path)
+        elif contains_volumes or depth < _DEPTH:
+            self._show_contents(path, _DEPTH)
+        else:
+            os.symlink(source, path)
+
+    def try_delete(self, path: str) -> bool:
+        """Deletes a file in a layer, which is faster than a mount. Returns False if it is a directory, or in no overlay."""
+        if any(path.startswith(overlay + "/") for overlay in self.overlays):
+            with suppress(OSError):
+                os.unlink(path)
+                return True
+        return False
+
+    def is_used(self, path: str) -> bool:
+        """Whether the file system of a file or directory stays mounted while the node runs."""
+        while path and path not in self._mounted:
+            path = path.rpartition("/")[0]
+        return not path or path in self._used
+
+    def _show_contents(self, path: str, depth: int) -> None:
+        os.mkdir(path)
+        os.chmod(path, os.stat(_MACHINE + path).st_mode & 0o7777)
+        try:
+            names = os.listdir(_MACHINE + path)
+        except PermissionError:
+            return
+        for name in names:
+            with suppress(FileNotFoundError):  # the machine has just deleted it
+                self.show(f"{path}/{name}", (depth if len(names) < _MANY else _DEPTH) + 1)
+
+    def _add_overlay(self, path: str) -> bool:
+        """Returns False if the system rejects it: an old kernel, or a file system that cannot be below an overlay."""
+        directory = f"{_LAYERS}/{len(os.listdir(_LAYERS))}"
+        for name in ("upper", "work"):
+            os.makedirs(f"{directory}/{name}", exist_ok=True)
+        for volume in self._volumes:  # this user may not write to the machine's directories
+            if volume.target.startswith(path + "/") and not os.path.lexists(_MACHINE + volume.target):
+                _make_like(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
+        if self._home.startswith(path + "/"):
+            # The directories above the home directory may belong to other users, and the kernel would refuse to copy them.
+            os.makedirs(f"{directory}/upper{os.path.dirname(self._home).removeprefix(path)}", exist_ok=True)
+        os.chmod(directory + "/upper", os.stat(_MACHINE + path).st_mode & 0o7777)
+        os.symlink(_MACHINE + path, directory + "/lower")  # whose path may contain characters that separate options
+        options = f"lowerdir={directory}/lower,upperdir={directory}/upper,workdir={directory}/work,userxattr"
+        os.mkdir(path)
+        try:
+            kernel.mount("overlay", path, "overlay", options=options)
+            return True
+        except OSError:
+            os.rmdir(path)
+            return False

@@ -1,0 +1,126 @@
+"""Opens files and directories in places that programs of pods may change at any time.
+
+A path there must not be checked first and used later: meanwhile, a program may have replaced a directory by a link to another place.
+So links are resolved once, by `resolve_beneath`. Then `open_beneath` opens each part of the path below the one before it, without
+following links, and the caller uses what was opened.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Literal
+
+_LEADS_OUT = "leads out of its volume"
+_MAX_LINKS = 40
+"""As many as the kernel follows."""
+
+
+def resolve_beneath(directory: str, path: str) -> str:
+    """Resolves the links in a path below a directory; parts of it may be missing. Looks at nothing outside of the directory.
+
+    Raises PermissionError if the path leads out of it, and OSError for a circle of links.
+    """
+    root = os.path.realpath(directory)
+    found = list[str]()
+    links = 0
+    names = path.split("/")[::-1] if not os.path.isabs(path) else [".."]
+    while names:
+        name = names.pop()
+        if name == ".." and not found:
+            raise PermissionError(errno.EPERM, _LEADS_OUT, path)
+        if name == "..":
+            found.pop()
+        elif name not in ("", "."):
+            found.append(name)
+            try:
+                target = os.readlink("/".join([root, *found]))
+            except OSError:  # it is no link, or missing
+                continue
+            links += 1
+            if links > _MAX_LINKS:
+                raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+            found.pop()
+            if os.path.isabs(target):
+                found, target = [], os.path.relpath(target, root)
+            names += target.split("/")[::-1]
+    return "/".join(found)
+
+
+@contextmanager
+def open_beneath(
+    directory: str, path: str = "", *, make: Literal["", "directory", "file"] = "", mode: int | None = None
+) -> Iterator[int]:
+    """Opens a file or directory below a directory, without following links: a descriptor that only names it (O_PATH).
+
+    make: what to create if it is missing, with the directories above it. mode: of what is created, by default that of the process.
+    Raises OSError, also if a part of the path is a link.
+    """
+    names = [name for name in path.split("/") if name not in ("", ".")]
+    if ".." in names:
+        raise PermissionError(errno.EPERM, _LEADS_OUT, path)
+    opened = os.open(directory, os.O_PATH)
+    try:
+        for position, name in enumerate(names):
+            if make:
+                _make(name, opened, is_file=make == "file" and position == len(names) - 1, mode=mode)
+            above, opened = opened, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=opened)
+            os.close(above)
+            if stat.S_ISLNK(os.fstat(opened).st_mode):
+                raise OSError(errno.ELOOP, "is a link, which is not followed here", path)
+        yield opened
+    finally:
+        os.close(opened)
+
+
+def make_dir(volume: str, path: str) -> str:
+    """Returns the path below a volume, with its links resolved. If there is nothing, a directory for the same users is created.
+
+    Raises OSError, PermissionError if it leads out of the volume.
+    """
+    found = resolve_beneath(volume, path)
+    with open_beneath(volume, found, make="directory", mode=stat.S_IMODE(os.stat(volume).st_mode)):
+        return found
+
+
+def _make(name: str, above: int, *, is_file: bool, mode: int | None) -> None:
+    """Creates a file or directory, unless there is one."""
+    try:
+        os.stat(name, dir_fd=above, follow_symlinks=False)
+        return
+    except FileNotFoundError:
+        pass
+    try:
+        if is_file:
+            made = os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW, 0o644, dir_fd=above)
+        else:
+            os.mkdir(name, dir_fd=above)
+            made = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=above)
+    except FileExistsError:  # another program was faster
+        return
+    if mode is not None:
+        os.fchmod(made, mode)
+    os.close(made)
+
+
+def path_of(descriptor: int) -> str:
+    """A path that leads to an open file, wherever it is by now."""
+    return f"/proc/self/fd/{descriptor}"
+
+
+def read_beneath(directory: str, path: str, limit_bytes: int) -> bytes:
+    """Reads a file below a directory, also by links that stay in it.
+
+    Raises OSError, and ValueError if it is too long or something else than a file.
+    """
+    with open_beneath(directory, resolve_beneath(directory, path)) as found:
+        if not stat.S_ISREG(os.fstat(found).st_mode):  # a pipe or a device might never end
+            raise ValueError(f'"{path}" is not a file')
+        with open(path_of(found), "rb") as file:
+            content = file.read(limit_bytes + 1)
+    if len(content) > limit_bytes:
+        raise ValueError(f'"{path}" is longer than {limit_bytes} bytes')
+    return content

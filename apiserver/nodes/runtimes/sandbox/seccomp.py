@@ -1,0 +1,140 @@
+"""What programs could change of others without touching a file: keys in the kernel, limits and priorities.
+
+Each program gets a session keyring of its own. Without namespaces, it also sees all processes of its user. Then its supervisor
+decides about each system call that names a process:
+
+    program   prlimit(PID, …)  ─▶  kernel waits  ─▶  supervisor: is PID one of the program's own?  ─▶  EPERM, or the call runs
+
+Calls that look into another process, such as ptrace, are rejected by Landlock. Source: seccomp(2), seccomp_unotify(2).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import fcntl
+import os
+import struct
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from apiserver.nodes.runtimes.sandbox import kernel
+
+Step = tuple[int, int, int, int]
+"""An instruction of a filter: what to do, how many steps to skip if the comparison holds, or if not, and a number."""
+
+
+class Machine(NamedTuple):
+    """The numbers of system calls. architecture: AUDIT_ARCH_… of linux/audit.h. seccomp: the call that sets a filter.
+
+    keys: add_key, request_key, keyctl. limits: with the id of a process first. groups: with a kind of ids first, and then the id.
+    owners: which argument is the new owner of a file, by the number of the call. The next argument is the new group.
+    """
+
+    architecture: int
+    seccomp: int
+    keys: Sequence[int]
+    limits: Sequence[int]
+    groups: Mapping[int, int]
+    owners: Mapping[int, int]
+
+
+_OTHERS = (277, (217, 218, 219), (261, 118, 119, 122, 274), {140: 0, 30: 1}, {54: 2, 55: 1})
+"""limits: prlimit64, sched_setparam, sched_setscheduler, sched_setaffinity, sched_setattr. groups: setpriority and ioprio_set,
+with the kind that means a process. The next one means a process group, and the one after it a user.
+owners: fchownat, fchown, and on x86 also chown and lchown."""
+_MACHINES = {
+    "x86_64": Machine(
+        0xC000003E, 317, (248, 249, 250), (302, 142, 144, 203, 314), {141: 0, 251: 1}, {260: 2, 93: 1, 92: 1, 94: 1}
+    ),
+    "aarch64": Machine(0xC00000B7, *_OTHERS),
+    "riscv64": Machine(0xC00000F3, *_OTHERS),
+}
+LOAD = 0x20
+IF_EQUAL = 0x15
+_IF_GREATER = 0x25
+RETURN = 0x06
+ALLOW = 0x7FFF0000
+_ASK = 0x7FC00000
+_REJECT = 0x00050000 | errno.EPERM
+_UNKNOWN = 0x00050000 | errno.ENOSYS
+_MAX_NUMBER = 0x3FFFFFFF
+"""Larger numbers are calls of the x32 ABI."""
+_SET_FILTER, _NEW_LISTENER = 1, 8
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
+_REQUEST_BYTES = 80
+_RUN_CALL = 1
+_JOIN_SESSION_KEYRING = 1
+
+
+def leave_keyring() -> None:
+    """Gives this process a new session keyring, without the keys of the session in which the cluster was started.
+
+    If the user has too many keyrings, this process and its children cannot use the kernel's keys at all. Raises OSError.
+    """
+    machine = find_machine()
+    try:
+        kernel.call(machine.keys[-1], _JOIN_SESSION_KEYRING, None)
+    except OSError as error:
+        if error.errno == errno.ENOSYS:  # there are no keys
+            return
+        _install_rules([(IF_EQUAL, number, _REJECT) for number in machine.keys], machine, 0)
+
+
+def forbid_changing_others() -> int:
+    """From now on, this process and its children change limits and priorities only if `answer_calls` lets them. Raises OSError.
+
+    They cannot use the kernel's keys, which all processes of a user share. Returns a descriptor for `answer_calls`.
+    """
+    machine = find_machine()
+    asked = [(IF_EQUAL, number, _ASK) for number in (*machine.limits, *machine.groups)]
+    return _install_rules([*((IF_EQUAL, number, _REJECT) for number in machine.keys), *asked], machine, _NEW_LISTENER)
+
+
+def find_machine() -> Machine:
+    name = os.uname().machine
+    if name not in _MACHINES:
+        raise OSError(errno.ENOSYS, f"on {name}, pods cannot be kept from changing other programs")
+    return _MACHINES[name]
+
+
+def _install_rules(rules: Sequence[tuple[int, int, int]], machine: Machine, flags: int) -> int:
+    """rules: (comparison with the number of a call, the number, what to do)."""
+    steps = [
+        (LOAD, 0, 0, 4),  # the architecture
+        (IF_EQUAL, 1, 0, machine.architecture),
+        (RETURN, 0, 0, _UNKNOWN),
+        (LOAD, 0, 0, 0),  # the number of the call
+    ]
+    for comparison, number, action in ((_IF_GREATER, _MAX_NUMBER, _UNKNOWN), *rules):
+        steps += (comparison, 0, 1, number), (RETURN, 0, 0, action)
+    return install([*steps, (RETURN, 0, 0, ALLOW)], machine, flags)
+
+
+def install(steps: Sequence[Step], machine: Machine, flags: int) -> int:
+    """Installs a filter for the system calls of this process and its children. Raises OSError."""
+    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in steps))
+    kernel.reject_new_privileges()
+    return kernel.call(machine.seccomp, _SET_FILTER, flags, struct.pack("@HP", len(steps), ctypes.addressof(code)))
+
+
+def answer_calls(listener: int, is_own: Callable[[int], bool]) -> None:
+    """Decides about calls until this process ends. is_own: whether a program may change the process with this id."""
+    machine = find_machine()
+    while True:
+        request = bytearray(_REQUEST_BYTES)
+        with suppress(FileNotFoundError):  # the process that has called was killed
+            fcntl.ioctl(listener, _RECEIVE, request)
+            id, _, _, number, _, _, *arguments = struct.unpack("=QIIiIQ6Q", request)
+            may = _may_call(machine, number, [argument & 0xFFFFFFFF for argument in arguments], is_own)
+            response = struct.pack("=QqiI", id, 0, *((0, _RUN_CALL) if may else (-errno.EPERM, 0)))
+            fcntl.ioctl(listener, _SEND, response)
+
+
+def _may_call(machine: Machine, number: int, arguments: Sequence[int], is_own: Callable[[int], bool]) -> bool:
+    if number not in machine.groups:
+        return arguments[0] == 0 or is_own(arguments[0])
+    kind = arguments[0] - machine.groups[number]
+    return kind in (0, 1) and (arguments[1] == 0 or is_own(arguments[1]))

@@ -1,0 +1,118 @@
+"""Runs one program without namespaces, and leaves none of its processes behind.
+
+On Linux, descendants of the program become children of this process when their parent ends. So all of them can be killed: when
+the program ends, when this process gets SIGQUIT, and when the pipe `lifeline` is closed because the kubelet's process has ended.
+On other systems, only the program's process group can be killed.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import sys
+import threading
+from typing import NoReturn
+
+from apiserver.nodes.runtimes.sandbox import kernel
+from apiserver.nodes.runtimes.sandbox.program import Allowed, Streams, close_others, run
+from apiserver.nodes.runtimes.sandbox.seccomp import answer_calls, forbid_changing_others
+
+KILL_ALL = signal.SIGQUIT
+_HANDLED = {signal.SIGCHLD, signal.SIGTERM, KILL_ALL}
+
+
+def main() -> NoReturn:
+    """Started in a session of its own.
+
+    Arguments: the numbers of open files: lifeline, program and trouble, see Streams; an `Allowed` as JSON.
+    """
+    lifeline, program, trouble = map(int, sys.argv[1:4])
+    allowed = Allowed(*json.loads(sys.argv[4]))
+    kept = lifeline, program, trouble, *allowed.opened
+    close_others(*kept)
+    for descriptor in kept:
+        os.set_inheritable(descriptor, False)
+    if sys.platform == "linux":
+        kernel.adopt_orphans()
+        try:
+            calls = forbid_changing_others()
+        except OSError as error:  # such as in a container whose manager answers system calls itself
+            problem = [error.errno, f"cannot keep it from changing other programs: {error.strerror}", ""]
+            os.write(trouble, json.dumps(problem).encode())
+            os._exit(128)
+    signal.pthread_sigmask(signal.SIG_BLOCK, _HANDLED)
+    process = os.fork()
+    if process == 0:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _HANDLED)
+        run(Streams(program, 0, 1, 2, trouble), {}, allowed)
+    for descriptor in allowed.opened:
+        os.close(descriptor)
+    null = os.open(os.devnull, os.O_RDWR)
+    for number in (0, 1, 2):  # so that the program's streams end with the program
+        os.dup2(null, number)
+    os.close(trouble)
+    threading.Thread(target=_watch, args=(lifeline,), daemon=True).start()
+    if sys.platform == "linux":
+        threading.Thread(target=answer_calls, args=(calls, _is_own), daemon=True).start()
+    code = _wait(process)
+    _kill_children(process)
+    os._exit(code)
+
+
+def _watch(lifeline: int) -> None:
+    os.read(lifeline, 1)
+    os.kill(os.getpid(), KILL_ALL)
+
+
+def _wait(process: int) -> int:
+    """Waits for the program, and collects adopted children. Returns the program's exit code."""
+    while True:
+        number = signal.sigwait(_HANDLED)
+        if number == signal.SIGTERM:
+            os.kill(process, signal.SIGTERM)
+        elif number == KILL_ALL:
+            os.kill(process, signal.SIGKILL)
+        while True:
+            ended, status = os.waitpid(-1, os.WNOHANG)
+            if ended == process:
+                code = os.waitstatus_to_exitcode(status)
+                return code if code >= 0 else 128 - code
+            if ended == 0:
+                break
+
+
+def _kill_children(group: int) -> None:
+    """Kills all children, waits for one, and repeats this, because its own children are adopted by this process."""
+    while True:
+        try:
+            os.killpg(group, signal.SIGKILL)
+        except (ProcessLookupError, PermissionError):
+            pass
+        for child in _children():
+            os.kill(child, signal.SIGKILL)
+        try:
+            os.wait()
+        except ChildProcessError:
+            return
+
+
+def _is_own(process: int) -> bool:
+    """Whether a process, or a thread, is a descendant of this one."""
+    while process > 1:
+        try:
+            with open(f"/proc/{process}/stat") as file:
+                process = int(file.read().rpartition(")")[2].split()[1])
+        except OSError:  # it has ended
+            return False
+        if process == os.getpid():
+            return True
+    return False
+
+
+def _children() -> list[int]:
+    try:
+        with open(f"/proc/self/task/{os.getpid()}/children") as file:
+            return [int(child) for child in file.read().split()]
+    except OSError:
+        return []

@@ -1,0 +1,87 @@
+"""Measures the CPU time and memory of programs and their descendants."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+_TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+
+
+class _Process(NamedTuple):
+    parent: int
+    time_ns: int
+    memory_bytes: int
+
+
+def read_usage(programs: Collection[int], directory: str = "/proc") -> dict[int, tuple[int, int]]:
+    """Returns (nanoseconds of CPU time, bytes of memory) by process id; {} on systems without /proc.
+
+    directory: /proc of these processes.
+
+    This includes descendants, also ended ones for which their parent has waited. Shared memory counts for each process.
+    """
+    processes = _read_processes(directory)
+    found = {program: (0, 0) for program in programs if program in processes}
+    for number, top in _find_programs(processes, found):
+        time_ns, memory_bytes = found[top]
+        found[top] = time_ns + processes[number].time_ns, memory_bytes + processes[number].memory_bytes
+    return found
+
+
+def read_own_memory(program: int, directory: str = "/proc", written_bytes: int = 0) -> int:
+    """Returns the bytes that a process and its descendants use alone. It takes longer than `read_usage`.
+
+    Memory that they share counts once. Mapped files of a disk do not count, because the kernel can drop them. written_bytes: from
+    `read_written`. Programs may have mapped these files, so only the larger one of both counts.
+    """
+    sizes_kb = {"Pss_Anon": 0, "Pss_Shmem": 0}
+    for number, _ in _find_programs(_read_processes(directory), {program}):
+        with suppress(OSError), open(f"{directory}/{number}/smaps_rollup") as file:
+            for line in file:
+                name = line.partition(":")[0]
+                if name in sizes_kb:
+                    sizes_kb[name] += int(line.split()[1])
+    return (sizes_kb["Pss_Anon"] << 10) + max(sizes_kb["Pss_Shmem"] << 10, written_bytes)
+
+
+def read_written(program: int, directory: str) -> int:
+    """Returns the bytes of the files that a container has written outside of its volumes: they are in memory.
+
+    0 for programs that see the machine's own files.
+    """
+    root = f"{directory}/{program}/root"
+    with suppress(OSError):  # it has ended
+        if os.stat(root).st_dev != os.stat("/").st_dev:
+            used = os.statvfs(root)
+            return (used.f_blocks - used.f_bfree) * used.f_frsize
+    return 0
+
+
+def _find_programs(processes: Mapping[int, _Process], programs: Collection[int]) -> Iterator[tuple[int, int]]:
+    """Yields each process of the programs, with the program that it belongs to."""
+    for number in processes:
+        top = number
+        while top not in programs and top in processes:
+            top = processes[top].parent
+        if top in programs and top in processes:
+            yield number, top
+
+
+def _read_processes(directory: str) -> dict[int, _Process]:
+    found = {}
+    for name in os.listdir(directory) if os.path.isdir(directory + "/1") else ():
+        if not name.isdigit():
+            continue
+        try:
+            with open(f"{directory}/{name}/stat") as file:
+                fields = file.read().rpartition(")")[2].split()
+        except OSError:
+            continue  # it has just ended
+        found[int(name)] = _Process(
+            int(fields[1]), sum(map(int, fields[11:15])) * _TICK_NS, int(fields[21]) * _PAGE_BYTES
+        )
+    return found

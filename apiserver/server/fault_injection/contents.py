@@ -1,0 +1,40 @@
+"""Reads the objects in the bodies of requests and responses, in each format that the server speaks."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from apiserver.server.http import Request, RequestInfo, decode_content, selected
+
+
+def find_metadata(body: bytes, media_type: str = "") -> dict[str, Any]:
+    """The metadata of the object in a body; {} if there is none."""
+    try:
+        obj = decode_content(body, media_type)
+    except Exception:  # the server rejects such a body later
+        return {}
+    metadata = obj.get("metadata") if isinstance(obj, dict) else None
+    return metadata if isinstance(metadata, dict) else {}
+
+
+async def read_body(request: Request) -> None:
+    """Waits for the body, if it has not arrived yet. Raises StatusError for one that is too large."""
+    if request.unread is not None:
+        unread, request.unread = request.unread, None
+        request.body = await unread()
+
+
+def object_name(info: RequestInfo, query: Mapping[str, str], body: bytes = b"", media_type: str = "") -> str:
+    """The name of the object that a request is for. "": a collection, or a name that the server generates."""
+    if info.name:
+        return info.name
+    if info.verb != "create":
+        return selected(query, "metadata.name")
+    name = find_metadata(body, media_type).get("name")
+    return name if isinstance(name, str) else ""
+
+
+def sent_name(request: Request) -> str:
+    """See `object_name`. The request's body must have been read."""
+    return object_name(request.info, request.query, request.body, request.headers.get("content-type", ""))

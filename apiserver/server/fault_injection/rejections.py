@@ -1,0 +1,102 @@
+"""The errors of injected faults: for each HTTP status, the error that Kubernetes sends for such a request."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from apiserver.errors import (
+    Cause,
+    StatusError,
+    already_exists,
+    bad_request,
+    conflict,
+    expired,
+    internal_error,
+    invalid,
+    method_not_allowed,
+    no_such_resource,
+    not_found,
+    service_unavailable,
+    timeout,
+    too_large,
+    unauthorized,
+)
+from apiserver.objects.kinds import Catalog
+from apiserver.objects.meta import MAX_BODY_BYTES
+from apiserver.server.auth import rejection
+from apiserver.server.fault_injection.contents import sent_name
+from apiserver.server.http import Request, authorization_request
+
+INJECTED = "a fault that was asked for"
+"""Replaces the reason in messages of Kubernetes."""
+RETRY_AFTER_S = 1
+
+
+def _forbidden(request: Request, catalog: Catalog) -> StatusError:
+    return rejection(authorization_request(request), INJECTED)
+
+
+def _not_found(request: Request, catalog: Catalog) -> StatusError:
+    info = request.info
+    return not_found(info.group, info.resource, info.name) if info.name else no_such_resource()
+
+
+def _conflict(request: Request, catalog: Catalog) -> StatusError:
+    info = request.info
+    if info.verb == "create" and not info.subresource:
+        return already_exists(info.group, info.resource, sent_name(request))
+    return conflict(info.group, info.resource, info.name)
+
+
+def _invalid(request: Request, catalog: Catalog) -> StatusError:
+    info = request.info
+    resource = catalog.find(info.group, info.version, info.resource)
+    kind = info.resource if resource is None else resource.kind
+    return invalid(
+        info.group, kind, sent_name(request), [Cause("FieldValueForbidden", f"Forbidden: {INJECTED}", "spec")]
+    )
+
+
+def _expired(request: Request, catalog: Catalog) -> StatusError:
+    what = "watch" if request.info.verb == "watch" else "list"
+    return expired(f"The resourceVersion for the provided {what} is too old.")
+
+
+_TIMEOUT = "Timeout: request did not complete within requested timeout - context deadline exceeded"
+
+MakeError = Callable[[Request, Catalog], StatusError]
+
+ERRORS: dict[int, MakeError] = {
+    400: lambda request, catalog: bad_request("the server rejected our request for an unknown reason"),
+    401: lambda request, catalog: unauthorized(),
+    403: _forbidden,
+    404: _not_found,
+    405: lambda request, catalog: method_not_allowed(),
+    409: _conflict,
+    410: _expired,
+    413: lambda request, catalog: too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}"),
+    422: _invalid,
+    429: lambda request, catalog: StatusError(429, "TooManyRequests", "Too many requests, please try again later."),
+    500: lambda request, catalog: internal_error(INJECTED),
+    503: lambda request, catalog: service_unavailable("the server is currently unable to handle the request"),
+    504: lambda request, catalog: timeout(_TIMEOUT),
+}
+
+
+def build_rejection(status: int, reason: str, message: str, retry_after_s: int | None) -> MakeError:
+    """Returns a function that makes the error for a request. reason, message: "": as Kubernetes sends them.
+
+    retry_after_s: the header Retry-After, which a 429 always has. Raises ValueError for a wrong argument.
+    """
+    if status not in ERRORS:
+        raise ValueError(f"status {status!r}: an API server fails with one of {', '.join(map(str, ERRORS))}")
+    if retry_after_s is not None and (not isinstance(retry_after_s, int) or retry_after_s < 1):
+        raise ValueError(f"retry_after {retry_after_s!r}: the header has whole seconds, at least 1")
+    retry_s = retry_after_s or (RETRY_AFTER_S if status == 429 else None)
+
+    def make(request: Request, catalog: Catalog) -> StatusError:
+        error = ERRORS[status](request, catalog)
+        details = {**(error.details or {}), "retryAfterSeconds": retry_s} if retry_s else error.details
+        return StatusError(error.code, reason or error.reason, message or error.message, details)
+
+    return make

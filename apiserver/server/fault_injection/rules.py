@@ -1,0 +1,201 @@
+"""A rule applies a fault to matching requests, until it ends.
+
+with faults.fail(verb="create", resource="jobs"):   # until the block ends
+    ...
+faults.fail(verb="list", times=2)                   # until two requests have failed
+rule = faults.delay(5)                              # until rule.end() or faults.clear()
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from random import Random
+from typing import Protocol, Self, Unpack
+
+from apiserver.errors import service_unavailable
+from apiserver.objects.kinds import Catalog
+from apiserver.server.fault_injection.contents import read_body, sent_name
+from apiserver.server.fault_injection.matching import Match, Matcher
+from apiserver.server.http import Request, Response, Serve
+from kvcluster.timing.clock import Clock
+
+
+class TimerHandle(Protocol):
+    def cancel(self) -> object: ...
+
+
+class TimerClock(Clock, Protocol):
+    """A clock with timers, such as those of apiserver.client."""
+
+    def call_later(self, delay_s: float, callback: Callable[..., object]) -> TimerHandle: ...
+
+
+class Chance(Match, total=False):
+    """Selects requests, and to which of them a fault applies; by default to all, except those of the cluster's own parts.
+
+    `*` stands for any text in the fields that are texts.
+    """
+
+    nth: int
+    """Only to the nth one; 1 is the first."""
+    times: int
+    """To this many, then the rule ends."""
+    probability: float
+    """To each one with this probability, above 0 and up to 1."""
+
+
+class FaultRule:
+    """Ends with its `with` block, by `end`, or when `times` is used up.
+
+    hits: the number of requests that the rule has applied to; for delayed watches, the number of events.
+    """
+
+    def __init__(self, title: str, matcher: Matcher, forget: Callable[[FaultRule], object]) -> None:
+        self.hits = 0
+        self.is_over = False
+        self.title = title
+        self.matcher = matcher
+        self._forget = forget
+        self._was_hit = asyncio.Event()
+
+    def hit(self, count: int = 1) -> None:
+        self.hits += count
+        self._was_hit.set()  # wakes those who wait now
+        self._was_hit.clear()
+
+    async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
+        """Waits until the rule has this many hits, for example until a request hangs.
+
+        timeout_s: in real time. Raises TimeoutError.
+        """
+        try:
+            async with asyncio.timeout(timeout_s):
+                while self.hits < hits:
+                    await self._was_hit.wait()
+        except TimeoutError:
+            raise TimeoutError(f"{self} did not reach {hits} hits within {timeout_s:g} s") from None
+
+    def end(self) -> None:
+        """Ends the fault. Safe to call twice."""
+        if not self.is_over:
+            self.is_over = True
+            self._forget(self)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.end()
+
+    def __repr__(self) -> str:
+        state = "over" if self.is_over else "active"
+        return f"<{self.title}({self.matcher.text}): {state}, {self.hits} hits>"
+
+
+Act = Callable[["RequestRule", Request, Serve], Awaitable[Response]]
+
+
+class RequestRule(FaultRule):
+    """A rule for single requests.
+
+    title    of the fault, for the journal and for users
+    act      makes the response
+    forget   called when the rule ends
+    random   decides by `probability`
+    catalog  the served resources
+
+    nth, times, probability, match: see Chance. Raises ValueError for a wrong argument.
+    """
+
+    def __init__(
+        self,
+        title: str,
+        act: Act,
+        forget: Callable[[FaultRule], object],
+        random: Random,
+        catalog: Catalog,
+        *,
+        nth: int | None = None,
+        times: int | None = None,
+        probability: float = 1.0,
+        **match: Unpack[Match],
+    ) -> None:
+        for field, number in (("nth", nth), ("times", times)):
+            if number is not None and (not isinstance(number, int) or number < 1):
+                raise ValueError(f"{field} {number!r}: it must be a whole number, at least 1")
+        if nth is not None and times is not None:
+            raise ValueError("nth means one request: leave out times")
+        if not 0 < probability <= 1:
+            raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
+        super().__init__(title, Matcher(catalog, **match), forget)
+        self._act = act
+        self._random = random
+        self._nth = nth
+        self._limit = 1 if nth is not None else times
+        self._probability = probability
+        self._matched = 0
+        self._acting = 0
+        self._held: dict[asyncio.Future[None], None] = {}
+
+    async def try_match(self, request: Request) -> bool:
+        """Whether the rule applies to this request; then call `answer`. Raises StatusError for a body that is too large."""
+        if self.matcher.names_objects and request.info.verb == "create":
+            await read_body(request)
+        if self.is_over or self._is_used_up:
+            return False
+        agent = request.headers.get("user-agent", "")
+        if not self.matcher.covers(request.info, agent, lambda: sent_name(request)):
+            return False
+        self._matched += 1
+        if self._nth is not None and self._matched != self._nth:
+            return False
+        if self._probability < 1 and self._random.random() >= self._probability:
+            return False
+        self.hit()
+        request.faults.append(self.title)
+        return True
+
+    @property
+    def _is_used_up(self) -> bool:
+        return self._limit is not None and self.hits >= self._limit
+
+    async def answer(self, request: Request, serve: Serve) -> Response:
+        self._acting += 1
+        try:
+            return await self._act(self, request, serve)
+        finally:
+            self._acting -= 1
+            if self._is_used_up and not self._acting:
+                self.end()
+
+    async def hold(self, clock: TimerClock, seconds: float | None = None) -> None:
+        """Waits until the rule ends, or for this time."""
+        if self.is_over:
+            return
+        released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._held[released] = None
+        timer = None if seconds is None else clock.call_later(seconds, lambda: _release(released))
+        try:
+            await released
+        finally:
+            self._held.pop(released, None)
+            if timer is not None:
+                timer.cancel()
+
+    def end(self) -> None:
+        super().end()
+        for released in self._held:
+            _release(released)
+
+    def reject(self) -> None:
+        """Ends the rule. Waiting requests get status 503 instead of being served."""
+        for released in self._held:
+            if not released.done():
+                released.set_exception(service_unavailable("the server is shutting down"))
+        self.end()
+
+
+def _release(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

@@ -1,0 +1,170 @@
+"""Response bodies that break, are delayed, or end because of a fault."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+
+from apiserver.errors import StatusError
+from apiserver.server.fault_injection.rules import TimerClock, TimerHandle
+from apiserver.server.http import PROTOBUF, BodyStream, Outlet, Request, Response, ResponseFormat, encode_error
+from apiserver.server.storage import Lines
+
+MAX_HELD_BYTES = 64 * 1024 * 1024
+"""Limit of the events that are held back for one watch. More end the watch, as if its client were too slow."""
+
+
+class CutBody:
+    """A BodyStream: half of a response, or the first events of a watch; then the connection breaks."""
+
+    def __init__(self, response: Response) -> None:
+        self._response = response
+
+    async def initial(self) -> AsyncIterator[Lines]:
+        stream = self._response.stream
+        if stream is None:
+            body = self._response.whole_body
+            yield Lines(0, body[: len(body) // 2], 1)
+            return
+        async for lines in stream.initial():
+            yield lines
+
+    def attach(self, outlet: Outlet) -> None:
+        outlet.abort()
+
+    def close(self) -> None:
+        if self._response.stream is not None:
+            self._response.stream.close()
+
+
+class HeldOutlet:
+    """An Outlet that delays events, then passes them on to another Outlet, in order.
+
+    delay_s: None: until `release`. count: called with the number of events that are delayed.
+    """
+
+    def __init__(self, outlet: Outlet, clock: TimerClock, delay_s: float | None, count: Callable[[int], None]) -> None:
+        self._outlet = outlet
+        self._clock = clock
+        self._delay_s = delay_s
+        self._count = count
+        self._held: deque[Lines | None] = deque()  # None: the regular end
+        self._bytes = 0
+        self._timers: deque[TimerHandle] = deque()
+
+    def deliver(self, lines: Lines) -> bool:
+        if self._bytes + len(lines.data) > MAX_HELD_BYTES:
+            return False
+        self._bytes += len(lines.data)
+        self._count(lines.count)
+        self._keep(lines)
+        return True
+
+    def finish(self) -> None:
+        self._keep(None)
+
+    def _keep(self, lines: Lines | None) -> None:
+        self._held.append(lines)
+        if self._delay_s is not None:
+            self._timers.append(self._clock.call_later(self._delay_s, self._release_first))
+
+    def _release_first(self) -> None:
+        self._timers.popleft()
+        self._hand_over()
+
+    def _hand_over(self) -> None:
+        lines = self._held.popleft()
+        if lines is None:
+            self._outlet.finish()
+            return
+        self._bytes -= len(lines.data)
+        if not self._outlet.deliver(lines):
+            self.abort()
+
+    def abort(self) -> None:
+        self.drop()
+        self._outlet.abort()
+
+    def release(self) -> None:
+        """Passes on everything at once."""
+        while self._held:
+            self._hand_over()
+        self.drop()
+
+    def drop(self) -> None:
+        """Drops the delayed events."""
+        for timer in self._timers:
+            timer.cancel()
+        self._timers.clear()
+        self._held.clear()
+        self._bytes = 0
+
+
+class WatchBody:
+    """The BodyStream of a watch that faults can end or delay. Without a fault, events go directly to the client.
+
+    forget: called when the watch is over.
+    """
+
+    def __init__(
+        self, request: Request, response: Response, stream: BodyStream, forget: Callable[[WatchBody], None]
+    ) -> None:
+        self.request = request
+        media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
+        self._format = ResponseFormat(media=media)
+        self._stream = stream
+        self._forget = forget
+        self._outlet: Outlet | None = None
+        self._hold: Callable[[Outlet], HeldOutlet] | None = None
+        self._held: HeldOutlet | None = None
+        self._end: Callable[[Outlet], None] | None = None
+
+    def initial(self) -> AsyncIterator[Lines]:
+        return self._stream.initial()
+
+    def attach(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        if self._end is None:
+            self._connect()
+        else:
+            self._end(outlet)
+
+    def _connect(self) -> None:
+        """Sends the events through a HeldOutlet, or directly to the client."""
+        if self._outlet is not None:
+            self._held = None if self._hold is None else self._hold(self._outlet)
+            self._stream.attach(self._held or self._outlet)
+
+    def hold(self, hold: Callable[[Outlet], HeldOutlet] | None) -> None:
+        """Delays events from now on. hold: builds the HeldOutlet; None: no delay. Events that are already delayed come first."""
+        self._hold = hold
+        if self._end is None:
+            if self._held is not None:
+                self._held.release()
+            self._connect()
+
+    def cut(self) -> None:
+        """Closes the connection."""
+        self._finish(lambda outlet: outlet.abort())
+
+    def fail(self, error: StatusError) -> None:
+        """Ends the watch with an ERROR event."""
+
+        def end(outlet: Outlet) -> None:
+            outlet.deliver(Lines(0, encode_error(error, self._format), 1))
+            outlet.finish()
+
+        self._finish(end)
+
+    def _finish(self, end: Callable[[Outlet], None]) -> None:
+        """Ends the watch; if its initial events are being sent, after them."""
+        self._end = end
+        self.close()
+        if self._outlet is not None:
+            end(self._outlet)
+
+    def close(self) -> None:
+        self._stream.close()
+        if self._held is not None:
+            self._held.drop()
+        self._forget(self)

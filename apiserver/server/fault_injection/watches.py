@@ -1,0 +1,136 @@
+"""Makes watches break, expire, or get their events late.
+
+A fault applies to running watches, and to those that begin while it lasts. It selects watches by their URL, so a fault for one
+namespace does not apply to a watch of all namespaces. If several faults delay the same watch, the oldest one counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypedDict, Unpack
+
+from apiserver.errors import expired
+from apiserver.server.fault_injection.contents import object_name
+from apiserver.server.fault_injection.matching import Matcher
+from apiserver.server.fault_injection.rules import FaultRule, TimerClock
+from apiserver.server.fault_injection.streams import HeldOutlet, WatchBody
+from apiserver.server.http import Outlet, Request, Response
+from apiserver.server.registry import Registry
+
+
+class WatchMatch(TypedDict, total=False):
+    """Selects watches; by default all, except those of the cluster's own parts. `*` stands for any text, in every field."""
+
+    resource: str
+    """NAME[.GROUP], such as "pods", "deploy" or "sites.example.com"."""
+    namespace: str
+    """Of the watch: one of all namespaces is not selected."""
+    name: str
+    """Of the object, for watches of a single one."""
+    user_agent: str
+    """The program, with or without its version."""
+
+
+class WatchFaults:
+    def __init__(self, registry: Registry, clock: TimerClock) -> None:
+        self._registry = registry
+        self._clock = clock
+        self._running: dict[WatchBody, None] = {}
+        self._holding: dict[FaultRule, float | None] = {}  # with the delay in seconds
+        self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is left
+
+    def follow(self, request: Request, response: Response) -> Response:
+        """Returns the response to a watch in a form that faults can end or delay."""
+        if response.stream is None:
+            return response
+        watch = WatchBody(request, response, response.stream, self._forget)
+        self._running[watch] = None
+        self._hold(watch)
+        for rule, oldest in self._expired.items():
+            revision = _first_revision(request)
+            if 0 < revision < oldest and _covers(rule, watch):
+                rule.hit()
+                request.faults.append(rule.title)
+                watch.fail(expired(f"too old resource version: {revision} ({oldest})"))
+                break
+        return response._replace(stream=watch)
+
+    def _forget(self, watch: WatchBody) -> None:
+        self._running.pop(watch, None)
+
+    def _rule(self, title: str, match: WatchMatch, forget: Callable[[FaultRule], object]) -> FaultRule:
+        return FaultRule(title, Matcher(self._registry.catalog, verb="watch", **match), forget)
+
+    def clear(self) -> None:
+        for rule in (*self._holding, *self._expired):
+            rule.end()
+
+    # ---- ends ----
+
+    def drop(self, **match: Unpack[WatchMatch]) -> FaultRule:
+        rule = self._rule("drop_watches", match, lambda rule: None)
+        for watch in self._matching(rule):
+            watch.cut()
+        rule.end()
+        return rule
+
+    async def expire(self, **match: Unpack[WatchMatch]) -> FaultRule:
+        rule = self._rule("expire_watches", match, lambda rule: self._expired.pop(rule, None))
+        # Raised, so that even the newest resourceVersion is too old, but not that of a new list.
+        oldest = await self._registry.raise_revision()
+        self._expired[rule] = oldest
+        for watch in self._matching(rule):
+            watch.fail(expired("The resourceVersion for the provided watch is too old."))
+        return rule
+
+    def _matching(self, rule: FaultRule) -> list[WatchBody]:
+        found = [watch for watch in self._running if _covers(rule, watch)]
+        rule.hit(len(found))
+        for watch in found:
+            watch.request.faults.append(rule.title)
+        return found
+
+    # ---- delays ----
+
+    def hold(self, title: str, delay_s: float | None, **match: Unpack[WatchMatch]) -> FaultRule:
+        """Delays the events of matching watches. delay_s: None = until the rule ends."""
+        rule = self._rule(title, match, self._release)
+        self._holding[rule] = delay_s
+        for watch in self._running:
+            if self._find_hold(watch) is rule:
+                self._hold(watch)
+        return rule
+
+    def _release(self, rule: FaultRule) -> None:
+        held = [watch for watch in self._running if self._find_hold(watch) is rule]
+        del self._holding[rule]
+        for watch in held:
+            self._hold(watch)
+
+    def _find_hold(self, watch: WatchBody) -> FaultRule | None:
+        return next((rule for rule in self._holding if _covers(rule, watch)), None)
+
+    def _hold(self, watch: WatchBody) -> None:
+        rule = self._find_hold(watch)
+        if rule is None:
+            watch.hold(None)
+            return
+        watch.request.faults.append(rule.title)
+
+        def hold(outlet: Outlet) -> HeldOutlet:
+            return HeldOutlet(outlet, self._clock, self._holding[rule], rule.hit)
+
+        watch.hold(hold)
+
+
+def _covers(rule: FaultRule, watch: WatchBody) -> bool:
+    request = watch.request
+    return rule.matcher.covers(
+        request.info, request.headers.get("user-agent", ""), lambda: object_name(request.info, request.query)
+    )
+
+
+def _first_revision(request: Request) -> int:
+    """The revision after which the client asks for changes; 0 if it asks for the objects first."""
+    text = request.query.get("resourceVersion", "")
+    return int(text) if text.isdecimal() and not request.query.get("sendInitialEvents") else 0

@@ -1,0 +1,196 @@
+"""Sends the requests of a load test, in a closed loop (a fixed number of callers) or an open loop (a fixed rate).
+
+    closed loop   N callers, each with one request in flight; the next is sent after the answer.
+    open loop     request i is due at start + i / rate. Its latency counts from when it was DUE, not from when it was sent: if the
+                  server stalls for a second, every request of that second shows it (no coordinated omission).
+
+Neither creates a task or a future for a request. Both count into a Recorder and end when `limit` operations are counted, when
+`stop` is called, or when the last connection is lost (`on_dead`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Protocol
+
+from kvcluster.bench.recorder import Recorder
+from kvcluster.wire import Outcome
+
+Source = Callable[[int], tuple[str, bytes]]
+"""caller number → (method path, request bytes) of its next request."""
+Check = Callable[[int, bytes], str | None]
+"""(caller number, answer) → what is wrong with the answer, or None."""
+
+MAX_IN_FLIGHT = 100_000
+"""Limit of an open loop. A request that is due beyond it is not sent, and counted as an error."""
+NOT_SENT = f"not sent: {MAX_IN_FLIGHT} requests wait for an answer"
+MIN_PAUSE_S = 0.001
+"""Shortest timer. Requests that become due within it are sent together; their latencies contain that wait."""
+
+
+class Connection(Protocol):
+    """Sends the requests: a kvcluster.wire.ClientConnection, or one stream of it (workloads/lease.py)."""
+
+    @property
+    def is_closed(self) -> bool: ...
+
+    def call_unary(self, path: str, payload: bytes, done: Callable[[Outcome], object], /) -> object: ...
+
+
+class Arrivals:
+    """Base of both loops: counts answers and decides when the run ends."""
+
+    def __init__(
+        self, connections: Sequence[Connection], source: Source, recorder: Recorder, check: Check | None
+    ) -> None:
+        self.connections = list(connections)
+        self.source = source
+        self.recorder = recorder
+        self.check = check
+        self.answered = 0
+        """Answers since the last `begin`, errors included."""
+        self.limit = 0
+        self.is_stopped = False
+        self.finished = asyncio.Event()
+        self.on_dead: Callable[[str], object] = lambda text: None
+
+    def begin(self, limit: int) -> None:
+        """Ends the warm-up: counts from now on, up to `limit` operations (0: no limit)."""
+        self.answered = 0
+        self.limit = limit
+
+    def stop(self) -> None:
+        """Stops sending requests."""
+        self.is_stopped = True
+        self.finished.set()
+
+    def count_answer(self, caller: int, begun: float, now: float, outcome: Outcome, sent_bytes: int) -> None:
+        """Counts one answer. One function without helpers, because it runs for every request."""
+        if self.is_stopped:
+            return
+        recorder = self.recorder
+        if outcome[0]:
+            recorder.fail(f"{outcome.text or 'no text'} (code {outcome.code})")
+        else:
+            wrong = self.check(caller, outcome[2]) if self.check is not None else None
+            if wrong is not None:
+                recorder.fail(wrong)
+            else:
+                counts = recorder.counts
+                latency_us = int((now - begun) * 1e6)
+                counts[latency_us] = counts.get(latency_us, 0) + 1
+                recorder.moved_bytes += sent_bytes + len(outcome[2])
+        self.answered += 1
+        if self.answered == self.limit:
+            self.stop()
+
+    def on_connection_lost(self, connection: Connection, text: str) -> None:
+        """A connection is lost. The run continues with the others, and ends if there are none."""
+        self.connections.remove(connection)
+        if not self.connections and not self.is_stopped:
+            self.stop()
+            self.on_dead(text)
+
+
+class ClosedLoop(Arrivals):
+    """`clients` callers, spread over the connections."""
+
+    def __init__(
+        self,
+        connections: Sequence[Connection],
+        source: Source,
+        recorder: Recorder,
+        *,
+        clients: int,
+        now: Callable[[], float],
+        check: Check | None = None,
+    ) -> None:
+        super().__init__(connections, source, recorder, check)
+        self._clients = clients
+        self._now = now
+
+    def start(self) -> None:
+        for caller in range(self._clients):
+            self._start_caller(caller, self.connections[caller % len(self.connections)])
+
+    def _start_caller(self, caller: int, connection: Connection) -> None:
+        now = self._now
+        source = self.source
+        call_unary = connection.call_unary
+        count_answer = self.count_answer
+        begun, sent_bytes = 0.0, 0
+
+        def done(outcome: Outcome) -> None:
+            count_answer(caller, begun, now(), outcome, sent_bytes)
+            if not connection.is_closed and not self.is_stopped and outcome.was_sent:
+                send()
+
+        def send() -> None:
+            nonlocal begun, sent_bytes
+            path, payload = source(caller)
+            sent_bytes = len(payload)
+            begun = now()
+            call_unary(path, payload, done)
+
+        send()
+
+
+class OpenLoop(Arrivals):
+    """`rate` requests a second, however slow the answers are; sent on the connections in turn.
+
+    later: calls a function after so many seconds.
+    """
+
+    def __init__(
+        self,
+        connections: Sequence[Connection],
+        source: Source,
+        recorder: Recorder,
+        *,
+        rate: float,
+        now: Callable[[], float],
+        later: Callable[[float, Callable[[], object]], object],
+        check: Check | None = None,
+        max_in_flight: int = MAX_IN_FLIGHT,
+    ) -> None:
+        super().__init__(connections, source, recorder, check)
+        self._rate = rate
+        self._now = now
+        self._later = later
+        self._max_in_flight = max_in_flight
+        self._started = 0.0
+        self._sent = 0
+        self._in_flight = 0
+
+    def start(self) -> None:
+        self._started = self._now()
+        self._send_due()
+
+    def _send_due(self) -> None:
+        if self.is_stopped:
+            return
+        while not self.is_stopped:
+            due = self._started + self._sent / self._rate
+            pause_s = due - self._now()
+            if pause_s > 0:
+                self._later(max(pause_s, MIN_PAUSE_S), self._send_due)
+                return
+            self._send(due)
+
+    def _send(self, due: float) -> None:
+        number = self._sent
+        self._sent += 1
+        if self._in_flight >= self._max_in_flight:
+            self.recorder.fail(NOT_SENT)
+            return
+        path, payload = self.source(number)
+        self._in_flight += 1
+        self.connections[number % len(self.connections)].call_unary(
+            path, payload, partial(self._done, number, due, len(payload))
+        )
+
+    def _done(self, number: int, due: float, sent_bytes: int, outcome: Outcome) -> None:
+        self._in_flight -= 1
+        self.count_answer(number, due, self._now(), outcome, sent_bytes)

@@ -1,0 +1,127 @@
+"""Runs the workers of a load test on a Dask cluster, for `--dask ADDRESS`. Needs the package distributed.
+
+Each worker is a Dask task that runs `run_share`. Messages go through Dask's queues, so the cluster needs only this package.
+Machines share no clock but the time of day, so that is used (plan.clock): the delivery latencies of watches are only as exact as
+the clocks. CPU time and memory of servers are not measured, because they run elsewhere.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import uuid
+from collections.abc import Sequence
+from typing import Any
+
+from kvcluster.bench.connections import LoadError
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.result import Result
+from kvcluster.bench.worker import run_share
+from kvcluster.bench.workers import OnProgress, Run, Worker
+from kvcluster.bench.workloads import processes_of
+from kvcluster.errors import ConfigError
+from kvcluster.process.tasks import Tasks
+
+CONNECT_S = 10
+LEAD_S = 1.0
+
+
+class _DaskPort:
+    """A worker.Port over two queues of the Dask cluster. The queues' calls block, so they run in threads."""
+
+    def __init__(self, run: str, index: int) -> None:
+        from distributed import Queue, get_client
+
+        client = get_client()
+        self._index = index
+        self._out = Queue(f"{run}-out", client=client)
+        self._in = Queue(f"{run}-in-{index}", client=client)
+
+    def send(self, kind: str, data: Any = None) -> None:
+        self._out.put([self._index, kind, data])
+
+    async def receive(self) -> tuple[str, Any]:
+        kind, data = await asyncio.to_thread(self._in.get)
+        return kind, data
+
+
+def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
+    """The Dask task: returns the worker's last message."""
+
+    async def share() -> tuple[str, Any]:
+        port = _DaskPort(run, index)
+        try:
+            return "share", await run_share(plan, index, port)
+        except (LoadError, ConfigError, OSError) as error:
+            return "failed", str(error)
+        finally:
+            port.send("over")
+
+    return asyncio.run(share())
+
+
+class _DaskWorker(Worker):
+    """messages: the queue to it."""
+
+    def __init__(self, messages: Any) -> None:
+        super().__init__()
+        self._messages = messages
+        self._sending = asyncio.Lock()
+        self._tasks = Tasks()
+
+    def send(self, kind: str, data: Any = None) -> None:
+        self._tasks.start(self._send([kind, data]))
+
+    async def _send(self, message: list[Any]) -> None:
+        async with self._sending:  # one after the other
+            with contextlib.suppress(OSError):
+                await self._messages.put(message)
+
+
+async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Result:
+    """Like workers.run_plan. Raises LoadError if the scheduler cannot be reached or a worker cannot begin."""
+    try:
+        from distributed import Client, Queue
+    except ImportError as error:
+        raise ConfigError("--dask needs the package distributed: pip install distributed") from error
+    try:
+        client = await Client(address, asynchronous=True, timeout=CONNECT_S)
+    except (OSError, TimeoutError, ValueError) as error:
+        raise LoadError(f"no Dask scheduler at {address}: {error}") from error
+    async with client:
+        name = f"kvcluster-bench-{uuid.uuid4().hex}"
+        messages = await Queue(f"{name}-out", client=client)
+        workers = [_DaskWorker(await Queue(f"{name}-in-{index}", client=client)) for index in range(processes_of(plan))]
+        run = Run(plan, on_progress, lead_s=LEAD_S, is_local=False)
+        listening = asyncio.create_task(_listen(run, messages, workers))
+        ending = [
+            asyncio.create_task(_finish(run, worker, client.submit(
+                _task, plan, name, index, key=f"{name}-{index}", pure=False, retries=0
+            )))
+            for index, worker in enumerate(workers)
+        ]  # fmt: skip
+        try:
+            return await run.until_done(workers)
+        finally:
+            for worker in workers:
+                worker.send("stop")
+            await asyncio.gather(*ending)
+            listening.cancel()
+
+
+async def _listen(run: Run, messages: Any, workers: Sequence[_DaskWorker]) -> None:
+    while True:
+        index, kind, data = await messages.get()
+        if kind == "over":
+            workers[index].send("stop")  # every worker waits for a message until it gets this one
+        else:
+            run.on_message(workers[index], kind, data)
+
+
+async def _finish(run: Run, worker: Worker, task: Any) -> None:
+    """Passes on the last message of a worker, or its loss."""
+    try:
+        kind, data = await task
+    except Exception:
+        kind, data = "failed", "a Dask worker was lost"
+    run.on_message(worker, kind, data)

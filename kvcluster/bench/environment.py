@@ -1,0 +1,47 @@
+"""What a result depends on besides the server's code: the machine that generates the load, what else it does, and the server's
+version. Without them, results of different days cannot be compared."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import platform
+from typing import Any
+
+from kvcluster.bench.plan import Plan
+from kvcluster.client import connect
+from kvcluster.errors import KvClusterError
+
+ANSWER_S = 5.0
+
+
+def describe_machine() -> dict[str, Any]:
+    """load: processes that ran or waited for a CPU, averaged over the last minute; None where the system does not count them."""
+    return {
+        "system": f"{platform.system()} {platform.release()} {platform.machine()}",
+        "cpus": os.cpu_count() or 1,
+        "python": platform.python_version(),
+        "load": round(os.getloadavg()[0], 2) if hasattr(os, "getloadavg") else None,
+    }
+
+
+async def find_server_version(plan: Plan) -> str:
+    """The version that the first endpoint reports; empty if it does not answer."""
+    try:
+        async with asyncio.timeout(ANSWER_S):
+            if plan.workload == "kube-watch":
+                return await _kubernetes_version(plan)
+            async with await connect(plan.endpoints[0], timeout_s=ANSWER_S) as client:
+                return (await client.status()).version
+    except (KvClusterError, OSError):  # TimeoutError is an OSError
+        return ""
+
+
+async def _kubernetes_version(plan: Plan) -> str:
+    from kvcluster.bench.kube.api import Api  # here, because it needs aiohttp
+
+    api = Api(plan)
+    try:
+        return str((await api.request("GET", "/version")).get("gitVersion", ""))
+    finally:
+        await api.close()

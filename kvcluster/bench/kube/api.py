@@ -1,0 +1,122 @@
+"""HTTP client of the load tester for API servers: credentials, and errors with the likely cause."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+import aiohttp
+
+from kvcluster.bench.connections import LoadError
+from kvcluster.bench.plan import Plan
+from kvcluster.kubeconfig import KubeconfigError, load_kubeconfig
+from kvcluster.process.user_files import read_file, read_text_file
+from kvcluster.security.trust import build_client_context, load_ca_bundle
+
+CONNECT_TIMEOUT_S = 5.0
+READ_BUFFER_BYTES = 1024 * 1024
+PROBLEMS = (aiohttp.ClientError, TimeoutError, OSError)
+"""Exceptions of a request that got no answer."""
+
+
+class Rejected(LoadError):
+    """An answer with a status of 400 or above."""
+
+    def __init__(self, status: int, text: str) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+class Api:
+    """Sends requests to plan.endpoints, or to the server of plan.kubeconfig; `server` selects one of them."""
+
+    def __init__(self, plan: Plan) -> None:
+        headers = {"Accept": "application/json", "Accept-Encoding": "identity"}
+        token = ""
+        tls = None
+        endpoints = plan.endpoints
+        try:
+            if plan.kubeconfig:
+                loaded = load_kubeconfig(plan.kubeconfig)
+                token = loaded.token
+                tls = loaded.ssl_context
+                endpoints = endpoints or [loaded.server]
+            if plan.token_file:
+                token = read_text_file(plan.token_file).strip()
+            if plan.ca_file:
+                ca_bundle = read_file(plan.ca_file)
+                tls = tls or build_client_context(ca_bundle)
+                load_ca_bundle(tls, ca_bundle)  # in addition to that of the kubeconfig
+        except KubeconfigError as error:
+            raise LoadError(str(error)) from error
+        except (OSError, ValueError) as error:
+            raise LoadError(f"token_file or ca_file: {error}") from error
+        if token:
+            headers["Authorization"] = f"Bearer {token}"
+        self._urls = [base_url(endpoint) for endpoint in endpoints]
+        if tls is None and any(url.startswith("https:") for url in self._urls):
+            tls = build_client_context()
+        self._timeout_s = plan.timeout_s
+        self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, ssl=tls or True), headers=headers, read_bufsize=READ_BUFFER_BYTES
+        )
+
+    async def request(
+        self, method: str, path: str, body: Any = None, *, content_type: str = "application/json", server: int = 0
+    ) -> Mapping[str, Any]:
+        """Returns the decoded JSON object. Raises Rejected, and LoadError if no answer came."""
+        url = self._urls[server % len(self._urls)]
+        timeout = aiohttp.ClientTimeout(total=self._timeout_s, sock_connect=CONNECT_TIMEOUT_S)
+        try:
+            async with self._session.request(
+                method, url + path, data=None if body is None else json.dumps(body), timeout=timeout,
+                headers={"Content-Type": content_type} if body is not None else None,
+            ) as response:  # fmt: skip
+                payload = await response.read()
+        except PROBLEMS as error:
+            raise LoadError(unreachable(url, error)) from error
+        if response.status >= 400:
+            raise Rejected(response.status, f"{method} {path}: {error_text(response.status, payload)}")
+        try:
+            return dict(json.loads(payload))
+        except (ValueError, TypeError):
+            raise LoadError(f"{url}{path} does not answer in JSON: is it an API server?") from None
+
+    async def open_watch(self, path: str, *, server: int = 0) -> aiohttp.ClientResponse:
+        """Opens a watch; the response yields its lines. Raises like `request`."""
+        url = self._urls[server % len(self._urls)]
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
+        try:
+            response = await self._session.get(url + path, timeout=timeout)
+            if response.status >= 400:
+                raise Rejected(response.status, f"GET {path}: {error_text(response.status, await response.read())}")
+        except PROBLEMS as error:
+            raise LoadError(unreachable(url, error)) from error
+        return response
+
+    async def close(self) -> None:
+        await self._session.close()
+
+
+def base_url(endpoint: str) -> str:
+    return (endpoint if "://" in endpoint else f"http://{endpoint}").rstrip("/")
+
+
+def unreachable(url: str, error: BaseException) -> str:
+    if isinstance(error, TimeoutError):
+        return f"{url} does not answer in time"
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        return f"{url}: its certificate is not trusted: {error.certificate_error}"
+    if isinstance(error, aiohttp.ClientConnectorError):
+        return f"{url}: {error.os_error.strerror or error.os_error}"
+    return f"{url}: {str(error) or type(error).__name__}"
+
+
+def error_text(status: int, payload: bytes) -> str:
+    """The error text for a response: its HTTP status, and the message of the Status object or the beginning of the body."""
+    try:
+        message = json.loads(payload)["message"]
+    except (ValueError, KeyError, TypeError):
+        message = payload[:200].decode("utf-8", "replace").strip()
+    return f"{status} {message}".strip()

@@ -1,0 +1,95 @@
+"""The informers of one worker: each lists, watches from the list's resourceVersion, and watches again when a watch ends.
+
+    list ─▶ watch ─▶ lines … ─▶ the server ends it (all do after some minutes) ─▶ watch from the last version seen
+                        └─ the connection breaks: the run is interrupted
+
+If that version has been compacted (410), the informer does not list again: the missed events are counted as lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from kvcluster.bench.connections import LoadError
+from kvcluster.bench.kube.api import PROBLEMS, Api, unreachable
+from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
+from kvcluster.bench.kube.objects import collection_path
+from kvcluster.bench.watching import BatchMemo, EventReader, Watchers, Written
+from kvcluster.bench.workloads import Context
+from kvcluster.process.tasks import end_tasks
+
+
+class Informers(EventReader):
+    """The informers of one worker. Each counts as one stream. numbers: their numbers among all informers of the run."""
+
+    def __init__(self, context: Context, numbers: range) -> None:
+        plan = context.plan
+        super().__init__(context, watchers=len(numbers), streams=len(numbers))
+        since_ns = context.now_ns()
+        self.memo = BatchMemo(lambda line: self.deliveries.enter(parse_line(line, since_ns)))
+        self._numbers = numbers
+        self._path = collection_path(plan.resource, plan.namespace)
+        self._watchers = Watchers(len(numbers), lambda number: lambda key: True)
+        self._versions = [""] * (len(numbers) + 1)
+        """The resourceVersion of each informer's list or last bookmark; later events are in _watchers."""
+        self._tasks: list[asyncio.Task[None]] = []
+        self._api: Api | None = None
+
+    async def prepare(self) -> None:
+        """Returns when all informers watch. Raises LoadError."""
+        api = self._api = Api(self._context.plan)
+        for number in range(1, len(self._numbers) + 1):
+            listed = await api.request("GET", self._path, server=self._server(number))
+            self._versions[number] = str(listed.get("metadata", {}).get("resourceVersion", ""))
+            if not self._versions[number].isdigit():
+                raise LoadError(f"{self._path}: the list has no resourceVersion")
+            response = await api.open_watch(self._watch_path(number), server=self._server(number))
+            self._tasks.append(asyncio.create_task(self._watch(api, number, response)))
+
+    def _server(self, number: int) -> int:
+        return self._numbers[number - 1]
+
+    def _watch_path(self, number: int) -> str:
+        version = max(int(self._versions[number]), self._watchers.lasts[number])
+        return f"{self._path}?watch=1&allowWatchBookmarks=true&resourceVersion={version}"
+
+    async def _watch(self, api: Api, number: int, response: Any) -> None:
+        receive = self._receiver(number)
+        try:
+            while True:
+                is_empty = True
+                async for data in response.content.iter_any():
+                    receive(data)
+                    is_empty = False
+                if is_empty:
+                    raise LoadError(f"the server ended the watch at once: GET {self._watch_path(number)}")
+                receive = self._receiver(number)
+                response = await api.open_watch(self._watch_path(number), server=self._server(number))
+        except LoadError as error:
+            self._context.interrupt(str(error))
+        except PROBLEMS as error:
+            self._context.interrupt(f"a watch broke off: {unreachable(str(response.url.origin()), error)}")
+        finally:
+            response.close()
+
+    def _receiver(self, number: int) -> Any:
+        def on_other(line: bytes) -> None:
+            try:
+                self._versions[number] = bookmark_of(line)
+            except ValueError as error:
+                self._context.recorder.fail(f"a watch failed: {error}")
+
+        return make_receiver(self.memo, self.deliveries, self._watchers, number, on_other)
+
+    def _expected(self, written: Written) -> int:
+        return len(self._numbers) * (written.puts - len(written.failed))
+
+    def _missing(self, written: Written) -> int:
+        expected = written.puts - len(written.failed)
+        return sum(max(expected - count, 0) for count in self._watchers.counts[1:])
+
+    async def close(self) -> None:
+        await end_tasks(self._tasks)
+        if self._api is not None:
+            await self._api.close()

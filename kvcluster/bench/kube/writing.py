@@ -1,0 +1,106 @@
+"""Writes Kubernetes objects for a load test: creates, updates and deletes them (objects.py) in the order of watching/writer.py.
+
+Writes of the same object wait for each other. Objects left over from an earlier run are deleted before the run, those of this run
+after it; the namespace stays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Any
+
+from kvcluster.bench.connections import LoadError
+from kvcluster.bench.kube.api import Api, Rejected
+from kvcluster.bench.kube.objects import SELECTOR, build_object, build_patch, collection_path, object_name, verb_of
+from kvcluster.bench.watching import Done, Writer, wait_readers
+from kvcluster.bench.workloads import Context, Workload
+from kvcluster.process.tasks import Tasks, end_tasks
+
+MERGE_PATCH = "application/merge-patch+json"
+GONE_POLL_S = 0.05
+
+
+class ObjectWriter(Workload):
+    def __init__(self, context: Context, readers: int) -> None:
+        plan = context.plan
+        self._context = context
+        self._readers = readers
+        self._writer = Writer(context, self._write)
+        self._path = collection_path(plan.resource, plan.namespace)
+        self._locks = [asyncio.Lock() for _ in range(plan.objects)]
+        self._tasks = Tasks()
+        self._api: Api | None = None
+
+    async def prepare(self) -> None:
+        """Raises LoadError."""
+        plan = self._context.plan
+        self._api = Api(plan)
+        namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": plan.namespace}}
+        try:
+            await self._api.request("POST", "/api/v1/namespaces", namespace)
+        except Rejected as rejected:
+            if rejected.status != 409:  # it exists already, even if creating it is not allowed
+                await self._api.request("GET", f"/api/v1/namespaces/{plan.namespace}")
+        if plan.resource == "pods":
+            await self._give_account(self._api)
+        await self._clear(self._api)
+
+    async def _give_account(self, api: Api) -> None:
+        """Pods need the namespace's service account `default`, which a controller creates with delay, if one runs."""
+        account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
+        try:
+            await api.request("POST", f"/api/v1/namespaces/{self._context.plan.namespace}/serviceaccounts", account)
+        except Rejected as rejected:
+            if rejected.status != 409:
+                raise
+
+    async def _clear(self, api: Api) -> None:
+        """Deletes all objects. Returns when they are gone, which may take time (finalizers, running pods)."""
+        await api.request("DELETE", f"{self._path}?{SELECTOR}&gracePeriodSeconds=0")
+        end_s = self._context.now() + self._context.plan.timeout_s
+        while (await api.request("GET", f"{self._path}?{SELECTOR}")).get("items"):  # noqa: ASYNC110 - the server's, not ours
+            if self._context.now() > end_s:
+                raise LoadError(f"{self._path}: objects of an earlier run could not be deleted")
+            await asyncio.sleep(GONE_POLL_S)
+
+    async def run(self) -> None:
+        await self._writer.run(self._readers)
+        await wait_readers(self._context, self._readers)  # before objects of an earlier run are deleted
+
+    def _write(self, number: int, stamp_ns: int, done: Done) -> None:
+        self._tasks.start(self._send(number, stamp_ns, done))
+
+    async def _send(self, number: int, stamp_ns: int, done: Done) -> None:
+        api, plan = self._api, self._context.plan
+        assert api is not None
+        place = number % plan.objects
+        name = object_name(place)
+        try:
+            async with self._locks[place]:
+                verb = verb_of(number, plan.objects)
+                if verb == "create":
+                    body = build_object(plan.resource, name, stamp_ns, number, plan.val_size)
+                    await api.request("POST", self._path, body, server=number)
+                elif verb == "update":
+                    body, path = build_patch(stamp_ns, number), f"{self._path}/{name}"
+                    await api.request("PATCH", path, body, content_type=MERGE_PATCH, server=number)
+                else:
+                    await api.request("DELETE", f"{self._path}/{name}?gracePeriodSeconds=0", server=number)
+        except Rejected as rejected:
+            done(f"{verb}: {rejected}")
+        except LoadError as error:
+            self._context.interrupt(str(error))
+            done(str(error))
+        else:
+            done(None)
+
+    def extra(self) -> dict[str, Any]:
+        return self._writer.share()
+
+    async def close(self) -> None:
+        await end_tasks(self._tasks)
+        if self._api is not None:
+            with contextlib.suppress(LoadError):
+                await self._clear(self._api)
+            await self._api.close()

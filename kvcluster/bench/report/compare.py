@@ -1,0 +1,95 @@
+"""Compares two sides, each with one run or several: the median and the spread of every figure that all runs have.
+
+A difference counts only if it is larger than the spread: if the worst run of one side is better than the best run of the other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from statistics import median
+from typing import Any, NamedTuple
+
+from kvcluster.bench.report.figures import FIGURES, figures_of, show
+
+SAME = 0.02
+"""Ratios this close to 1 count as equal: runs of the same server differ by more than that."""
+
+Runs = Sequence[Mapping[str, Any]]
+
+
+class Spread(NamedTuple):
+    """One figure of all runs of a side."""
+
+    lowest: float
+    median: float
+    highest: float
+
+    def __str__(self) -> str:
+        if self.lowest == self.highest:
+            return show(self.median)
+        return f"{show(self.median)} ({show(self.lowest)} – {show(self.highest)})"
+
+
+class Row(NamedTuple):
+    """ratio: of the medians, b / a; None if that of a is 0. verdict: better, worse, same, or ""."""
+
+    name: str
+    a: Spread
+    b: Spread
+    ratio: float | None
+    verdict: str
+
+
+def compare(a: Runs, b: Runs) -> list[Row]:
+    """a, b: the results of one side each, at least one."""
+    spreads_a, spreads_b = _spreads(a), _spreads(b)
+    return [
+        Row(name, spreads_a[name], spreads_b[name], *_judge(name, spreads_a[name], spreads_b[name]))
+        for name in spreads_a
+        if name in spreads_b
+    ]
+
+
+def _spreads(runs: Runs) -> dict[str, Spread]:
+    figures = [figures_of(run) for run in runs]
+    values = {name: [each[name] for each in figures if name in each] for name in figures[0]}
+    return {name: Spread(min(found), median(found), max(found)) for name, found in values.items()}
+
+
+def _judge(name: str, a: Spread, b: Spread) -> tuple[float | None, str]:
+    better = FIGURES[name].better
+    ratio = b.median / a.median if a.median else (1.0 if not b.median else None)
+    if not better:
+        return ratio, ""
+    is_apart = b.lowest > a.highest or b.highest < a.lowest
+    if not is_apart or (ratio is not None and abs(ratio - 1) <= SAME):
+        return ratio, "same"
+    return ratio, "better" if (b.median > a.median) == (better == "more") else "worse"
+
+
+def compare_text(a: Runs, b: Runs, name_a: str, name_b: str) -> str:
+    """The comparison as a table; ends with a newline."""
+    cells = [("figure", name_a, name_b, "ratio", "")]
+    for row in compare(a, b):
+        figure = FIGURES[row.name]
+        title = f"{figure.title} ({figure.unit})" if figure.unit else figure.title
+        cells.append((title, str(row.a), str(row.b), "–" if row.ratio is None else f"{row.ratio:.2f}", row.verdict))
+    widths = [max(len(cell[column]) for cell in cells) for column in range(5)]
+    lines = [
+        "  ".join(
+            [cell[0].ljust(widths[0]), *(cell[column].rjust(widths[column]) for column in (1, 2, 3)), cell[4]]
+        ).rstrip()
+        for cell in cells
+    ]
+    workloads = dict.fromkeys(run["workload"] for run in (*a, *b))
+    if len(workloads) > 1:
+        lines.insert(0, f"Different workloads: {' and '.join(workloads)}.")
+    if len(a) + len(b) > 2:
+        lines.append(f"Median (lowest – highest) of {len(a)} and {len(b)} runs; same: the two spreads overlap.")
+    for name, runs in ((name_a, a), (name_b, b)):
+        for run in runs:
+            if run.get("interrupted"):
+                lines.insert(0, f"{name} was interrupted: {run['interrupted']}")
+        if any(run.get("generator", {}).get("saturated") for run in runs):
+            lines.append(f"{name}: the generator was saturated.")
+    return "\n".join(lines) + "\n"

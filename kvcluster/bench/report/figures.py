@@ -1,0 +1,174 @@
+"""The figures of a result by name, as used in the table, in comparisons and in --fail-if.
+
+throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
+of watches  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import operator
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from kvcluster.errors import ConfigError
+from kvcluster.process.user_files import read_file
+
+COLUMNS = ("s", "span_s", "ops", "errors", "p50_ms", "p99_ms", "max_ms")
+
+_OPERATORS: dict[str, Callable[[float, float], bool]] = {
+    ">": operator.gt,
+    ">=": operator.ge,
+    "<": operator.lt,
+    "<=": operator.le,
+    "==": operator.eq,
+    "!=": operator.ne,
+}
+_PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
+
+LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
+NEEDED = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
+
+
+class Figure(NamedTuple):
+    """better: "more" or "less", or "" if neither is better."""
+
+    title: str
+    unit: str
+    better: str
+
+
+FIGURES: dict[str, Figure] = {
+    "throughput": Figure("throughput", "/s", "more"),
+    "mb_per_s": Figure("bytes moved", "MB/s", "more"),
+    "errors": Figure("errors", "", "less"),
+    **{f"{name}_ms": Figure(f"latency {name}", "ms", "less") for name in LATENCIES},
+    "cpu_us_per_op": Figure("server CPU per operation", "µs", "less"),
+    "rss_mb": Figure("server memory, resident", "MB", "less"),
+    "generator_share": Figure("generator CPU, of a core per worker", "", ""),
+    "puts_per_s": Figure("puts", "/s", "more"),
+    "fan_out": Figure("events delivered per put", "", ""),
+    "events_per_response": Figure("events per response", "", ""),
+    "skew_p99_ms": Figure("skew between watchers, p99", "ms", "less"),
+    "lag_p99": Figure("lag behind the newest revision, p99", "revisions", "less"),
+    "lost": Figure("events lost", "", "less"),
+    "duplicates": Figure("events delivered twice", "", "less"),
+    "out_of_order": Figure("events out of order", "", "less"),
+}
+
+
+def figures_of(result: Mapping[str, Any]) -> dict[str, float]:
+    """The figures of this result, in the order of FIGURES."""
+    found: dict[str, float] = {
+        "throughput": result["throughput"],
+        "mb_per_s": result.get("mb_per_s", 0.0),
+        "errors": result["errors"],
+        **{f"{name}_ms": value for name, value in result["latency_ms"].items()},
+    }
+    if servers := result.get("servers"):
+        found["cpu_us_per_op"] = sum(server["cpu_us_per_op"] for server in servers)
+        found["rss_mb"] = sum(server["rss_mb"] for server in servers)
+    if generator := result.get("generator"):
+        found["generator_share"] = generator["cpu_share"]
+    if watch := result.get("watch"):
+        for name in ("puts_per_s", "fan_out", "events_per_response", "lost", "duplicates", "out_of_order"):
+            if name in watch:
+                found[name] = watch[name]
+        found["skew_p99_ms"] = watch.get("skew_ms", {}).get("p99", 0.0)
+        found["lag_p99"] = watch.get("lag_revisions", {}).get("p99", 0.0)
+    return {name: found[name] for name in FIGURES if name in found}
+
+
+def surroundings_of(result: Mapping[str, Any]) -> list[str]:
+    """Lines that name the server's version, and the machine and its load; fewer for old files."""
+    lines = [f"Server version: {result['server_version']}"] if result.get("server_version") else []
+    if machine := result.get("machine"):
+        loads = [f"{load:g}" for load in machine["load"] if load is not None]
+        load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
+        lines.append(f"Machine: {machine['cpus']} CPUs{load}, {machine['system']}, Python {machine['python']}")
+    return lines
+
+
+def read_result(path: Path) -> dict[str, Any]:
+    """Reads a file written by --json. Raises ConfigError, which names the file and the problem."""
+    try:
+        result = json.loads(read_file(path))
+    except OSError as error:
+        raise ConfigError(f"{path}: {error.strerror or error}") from error
+    except ValueError as error:
+        raise ConfigError(f"{path}: not JSON: {error}") from error
+    missing = [name for name in NEEDED if name not in result] if isinstance(result, dict) else list(NEEDED)
+    if missing:
+        raise ConfigError(f"{path}: not a result of `kvcluster bench`: {', '.join(missing)} missing")
+    return result
+
+
+def read_runs(path: Path) -> list[dict[str, Any]]:
+    """Reads the result at `path`, or all results in that directory (*.json). Raises ConfigError."""
+    if not path.is_dir():
+        return [read_result(path)]
+    runs = [read_result(file) for file in sorted(path.glob("*.json"))]
+    if not runs:
+        raise ConfigError(f"{path}: no results (*.json) in this directory")
+    return runs
+
+
+def encode_json(result: Mapping[str, Any]) -> str:
+    """Encodes a result for `read_result`."""
+    return json.dumps(result, indent=1) + "\n"
+
+
+def show(value: float) -> str:
+    """A number as text: with thousands separators, and fewer decimals the larger it is."""
+    if value == int(value) and abs(value) < 1e15:
+        return f"{int(value):,}"
+    if abs(value) >= 1000:
+        return f"{value:,.0f}"
+    return f"{value:,.1f}" if abs(value) >= 100 else f"{value:,.2f}" if abs(value) >= 1 else f"{value:.3f}"
+
+
+class ConditionError(ConfigError):
+    """An invalid condition."""
+
+
+class Condition(NamedTuple):
+    """One condition. Created by `parse_condition`."""
+
+    figure: str
+    comparison: str
+    number: float
+
+    def failure(self, result: Mapping[str, Any]) -> str | None:
+        """Returns why the run fails: the condition is true, or the result does not have the figure. Otherwise None."""
+        figures = figures_of(result)
+        if self.figure not in figures:
+            return f"{self}: this run has no {self.figure}"
+        value = figures[self.figure]
+        return f"{self}: it is {show(value)}" if _OPERATORS[self.comparison](value, self.number) else None
+
+    def __str__(self) -> str:
+        return f"{self.figure} {self.comparison} {self.number:g}"
+
+
+def parse_condition(text: str) -> Condition:
+    """Raises ConditionError."""
+    found = _PATTERN.fullmatch(text)
+    if found is None:
+        raise ConditionError(f"--fail-if {text!r}: expected a figure, a comparison and a number, as in 'p99_ms > 20'")
+    figure, comparison, number = found.groups()
+    if figure not in FIGURES:
+        raise ConditionError(f"--fail-if {text!r}: unknown figure {figure!r}; expected one of {', '.join(FIGURES)}")
+    return Condition(figure, comparison, float(number))
+
+
+def build_csv(result: Mapping[str, Any]) -> str:
+    out = io.StringIO()
+    writer = csv.writer(out, lineterminator="\n")
+    writer.writerow(("workload", *COLUMNS))
+    for row in result.get("timeline", ()):
+        writer.writerow((result["workload"], *(row.get(column, 1) for column in COLUMNS)))
+    return out.getvalue()

@@ -1,0 +1,176 @@
+"""Draws the plots of a result with matplotlib, for PNG files and the HTML page.
+
+throughput over time | latency over time | latency by percentile, with HdrHistogram's axis: 90 %, 99 %, 99.9 % at equal distances
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from kvcluster.bench.recorder import decode_histogram
+from kvcluster.bench.report.figures import surroundings_of
+from kvcluster.errors import ConfigError
+
+BLUE = "#2f6fb4"
+ORANGE = "#d9822b"
+RED = "#b4372f"
+GREY = "#8a8f98"
+PERCENTILES = (0, 50, 75, 90, 95, 99, 99.5, 99.9, 99.95, 99.99, 99.999)
+TICKS = (0, 90, 99, 99.9, 99.99, 99.999)
+
+
+class PlotsMissingError(ConfigError):
+    """matplotlib is not installed."""
+
+
+def _pyplot() -> Any:
+    try:
+        import matplotlib
+    except ImportError as error:
+        raise PlotsMissingError("plots need matplotlib: pip install matplotlib") from error
+    matplotlib.use("Agg")
+    from matplotlib import pyplot
+
+    pyplot.rcParams.update(
+        {"font.size": 9, "axes.spines.top": False, "axes.spines.right": False, "svg.fonttype": "none"}
+    )
+    return pyplot
+
+
+def check_plots() -> None:
+    """Raises PlotsMissingError."""
+    _pyplot()
+
+
+def _thousands(axes: Any) -> None:
+    from matplotlib.ticker import FuncFormatter
+
+    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.0f}" if value >= 10 else f"{value:g}"))
+
+
+def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """The timeline without a last row of less than a second. Old files have no span_s."""
+    timeline: list[Mapping[str, Any]] = [{"span_s": 1.0, **row} for row in result["timeline"]]
+    return timeline[:-1] if len(timeline) > 2 and timeline[-1]["span_s"] < 0.99 else timeline
+
+
+def _middles(timeline: list[Mapping[str, Any]]) -> list[float]:
+    return [row["s"] + row["span_s"] / 2 for row in timeline]
+
+
+def _rates(timeline: list[Mapping[str, Any]], name: str) -> list[float]:
+    """The count `name` per second."""
+    return [row[name] / max(row["span_s"], 0.001) for row in timeline]
+
+
+def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:
+    timeline = _timeline(result)
+    seconds, rates = _middles(timeline), _rates(timeline, "ops")
+    axes.plot(seconds, rates, color=BLUE, marker="o", markersize=3, label=result["unit"])
+    if any(row["errors"] for row in timeline):
+        axes.plot(seconds, _rates(timeline, "errors"), color=RED, marker="x", markersize=4, label="errors")
+        axes.legend(frameon=False)
+    axes.axhline(result["throughput"], color=GREY, linewidth=1, linestyle="--")
+    axes.set_title(f"{result['unit']} per second; dashed: {result['throughput']:,.0f}/s over all", loc="left")
+    axes.set_xlabel("seconds")
+    axes.set_xlim(left=0)
+    axes.set_ylim(0, 1.15 * max(result["throughput"], *rates))
+    _thousands(axes)
+
+
+def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
+    timeline = _timeline(result)
+    seconds = _middles(timeline)
+    for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
+        values = [max(row[name], 1e-3) for row in timeline]
+        axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
+    axes.set_title("latency per second, ms", loc="left")
+    axes.set_xlabel("seconds")
+    axes.set_xlim(left=0)
+    axes.set_yscale("log")
+    _log_numbers(axes)
+    axes.legend(frameon=False, ncols=3, loc="lower right", bbox_to_anchor=(1.0, 0.99), borderaxespad=0)
+
+
+def plot_percentiles(axes: Any, result: Mapping[str, Any]) -> None:
+    histogram = decode_histogram(result["histogram"])
+    total = histogram.get_total_count()
+    percents = [percent for percent in PERCENTILES if total * (100 - percent) >= 100 or percent == 0]
+    places = [100 / (100 - percent) for percent in percents]
+    values_us = histogram.get_percentile_to_value_dict(percents)
+    values = [max(values_us[percent] / 1e3, 1e-3) for percent in percents]
+    axes.plot(places, values, color=BLUE, marker="o", markersize=3)
+    axes.set_xscale("log")
+    ticks = [percent for percent in TICKS if percent <= percents[-1]]
+    axes.set_xticks([100 / (100 - percent) for percent in ticks], [f"{percent:g} %" for percent in ticks])
+    axes.minorticks_off()
+    axes.set_yscale("log")
+    _log_numbers(axes)
+    axes.set_title("latency by percentile, ms", loc="left")
+    axes.set_xlabel("share of all operations that are not slower")
+
+
+def _log_numbers(axes: Any) -> None:
+    from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
+
+    axes.yaxis.set_major_locator(LogLocator(base=10, subs=(1.0, 2.0, 5.0), numticks=12))
+    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,g}"))
+    axes.yaxis.set_minor_formatter(NullFormatter())
+    axes.grid(axis="y", alpha=0.25)
+
+
+PLOTS: tuple[Callable[[Any, Mapping[str, Any]], None], ...] = (plot_throughput, plot_latency, plot_percentiles)
+
+
+def _plots_of(result: Mapping[str, Any]) -> list[Callable[[Any, Mapping[str, Any]], None]]:
+    """The plots for which the result has data."""
+    if not result.get("timeline") or not any(row["ops"] for row in result["timeline"]):
+        return []
+    return [plot for plot in PLOTS if plot is not plot_percentiles or result.get("histogram")]
+
+
+def draw_png(result: Mapping[str, Any], path: Path) -> None:
+    """Draws all plots into one PNG file. Raises PlotsMissingError, OSError."""
+    pyplot = _pyplot()
+    plots = _plots_of(result)
+    figure, all_axes = pyplot.subplots(1, max(len(plots), 1), figsize=(5 * max(len(plots), 1), 3.6), squeeze=False)
+    figure.suptitle(_headline(result), x=0.01, ha="left", fontsize=11)
+    for plot, axes in zip(plots, all_axes[0], strict=False):
+        plot(axes, result)
+    if not plots:
+        all_axes[0][0].text(0.5, 0.5, "nothing was measured", ha="center")
+        all_axes[0][0].axis("off")
+    figure.text(0.01, 0.01, "; ".join(surroundings_of(result)), fontsize=7, color=GREY)
+    figure.tight_layout(rect=(0, 0.03, 1, 1))
+    try:
+        figure.savefig(path, dpi=110, format="png")
+    finally:
+        pyplot.close(figure)
+
+
+def draw_svgs(result: Mapping[str, Any]) -> list[str]:
+    """Returns each plot as an <svg> element. Raises PlotsMissingError."""
+    pyplot = _pyplot()
+    pictures = []
+    for plot in _plots_of(result):
+        figure, axes = pyplot.subplots(figsize=(6.4, 3.4))
+        plot(axes, result)
+        figure.tight_layout()
+        out = io.StringIO()
+        figure.savefig(out, format="svg", transparent=True)
+        pyplot.close(figure)
+        text = out.getvalue()
+        pictures.append(text[text.index("<svg") :])
+    return pictures
+
+
+def _headline(result: Mapping[str, Any]) -> str:
+    latency = result["latency_ms"]
+    headline = (
+        f"{result['workload']}: {result['throughput']:,.0f} {result['unit']}/s, p50 {latency['p50']:g} ms, "
+        f"p99 {latency['p99']:g} ms, {result['errors']:,} errors"
+    )
+    return headline + (f"  (interrupted: {result['interrupted']})" if result.get("interrupted") else "")

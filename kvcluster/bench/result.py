@@ -1,0 +1,111 @@
+"""The result of a load test, merged from the shares of its workers. Scripts read `Result.to_json()`, so its names are stable.
+
+throughput   operations per second over `duration_s` (for watches: delivered events per second)
+generator    CPU use of the workers, the time they waited for a CPU, and their longest delay, which latencies contain.
+             `saturated`: one was busy for more than SATURATED of the time, or waited for more than BUSY, because the machine had
+             other work. The server may then be faster.
+machine      what generated the load; `load`: its load average before and after the run. server_version: as the server reports it
+servers      CPU seconds and resident memory of the processes in plan.server_pids, while the run was measured
+interrupted  why the run ended early; the other fields contain what was measured until then
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.recorder import merge
+from kvcluster.bench.workloads import module_of
+
+VERSION = 1
+SATURATED = 0.9
+BUSY = 0.1
+_IDLE = {"cpu_share": 0.0, "waited_share": 0.0}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Result:
+    plan: Plan
+    unit: str
+    throughput: float
+    operations: int
+    duration_s: float
+    mb_per_s: float
+    errors: int
+    error_texts: dict[str, int]
+    latency_ms: dict[str, float]
+    timeline: list[dict[str, Any]]
+    generator: dict[str, Any]
+    servers: list[dict[str, Any]]
+    watch: dict[str, Any] | None
+    interrupted: str | None
+    histogram: str
+    started_at: str
+    machine: dict[str, Any] = field(default_factory=dict)
+    server_version: str = ""
+    program: str = field(default="kvcluster")
+
+    def to_json(self) -> dict[str, Any]:
+        """The result as plain JSON values; see the module."""
+        return {"version": VERSION, "workload": self.plan.workload, **vars(self), "plan": asdict(self.plan)}
+
+
+def build_result(
+    plan: Plan,
+    shares: Sequence[Mapping[str, Any]],
+    *,
+    servers: Sequence[Mapping[str, float]] = (),
+    interrupted: str | None = None,
+    started_at: str = "",
+    program: str = "kvcluster",
+    machine: Mapping[str, Any] | None = None,
+    server_version: str = "",
+) -> Result:
+    """Merges the shares of the workers that ended. Without any, the result has only zeros.
+
+    servers: {"pid", "cpu_s", "rss_mb"} of each server process.
+    """
+    merged = merge(shares)
+    operations = merged["operations"]
+    begun = min((share["begun_s"] for share in shares), default=0.0)
+    ended = max((share["ended_s"] for share in shares), default=0.0)
+    duration_s = max(ended - begun, 0.0)
+    watch = None
+    merge_extras = getattr(module_of(plan.workload), "merge", None)
+    if merge_extras is not None and shares:
+        watch = merge_extras([share["extra"] for share in shares])
+        duration_s = watch.get("delivering_s") or duration_s
+        operations = watch.get("delivered", operations)
+    cpu_s = sum(share["cpu_s"] for share in shares)
+    busiest = max(shares, key=lambda share: share["cpu_share"] + share["waited_share"], default=_IDLE)
+    per_operation = operations or 1
+    return Result(
+        plan=plan,
+        unit=next((share["unit"] for share in shares), "operations"),
+        throughput=round(operations / duration_s, 3) if duration_s else 0.0,
+        operations=operations,
+        duration_s=round(duration_s, 6),
+        mb_per_s=round(merged["moved_bytes"] / duration_s / 1e6, 3) if duration_s else 0.0,
+        errors=merged["errors"],
+        error_texts=merged["error_texts"],
+        latency_ms=merged["latency_ms"],
+        timeline=merged["timeline"],
+        generator={
+            "workers": len(shares),
+            "cpu_s": round(cpu_s, 3),
+            "cpu_share": round(busiest["cpu_share"], 3),
+            "waited_share": round(busiest["waited_share"], 3),
+            "longest_delay_ms": round(max((share["longest_delay_s"] for share in shares), default=0.0) * 1e3, 1),
+            "saturated": busiest["cpu_share"] > SATURATED or busiest["waited_share"] > BUSY,
+        },
+        servers=[{**server, "cpu_us_per_op": round(server["cpu_s"] / per_operation * 1e6, 3)} for server in servers],
+        watch=watch,
+        interrupted=interrupted or next((share["interrupted"] for share in shares if share["interrupted"]), None),
+        histogram=merged["histogram"],
+        started_at=started_at,
+        machine=dict(machine or {}),
+        server_version=server_version,
+        program=program,
+    )

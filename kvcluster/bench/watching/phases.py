@@ -1,0 +1,106 @@
+"""Coordinates warm-up and end of a watch test between the writer and the readers, with `Context.broadcast` and `Context.inbox`.
+
+    reader    reports "ready" ─▶ receives the warm-up ─▶ resets its figures ─▶ reports "ready" ─▶ receives the measured part
+    writer    waits for all readers ─▶ writes the warm-up ─▶ waits for all readers ─▶ writes the measured part
+
+After each part the writer reports what it has written. A reader waits for these events until none has come for QUIET_S.
+
+So nothing of the warm-up is measured, not even its late deliveries. Without a warm-up, its steps are left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from kvcluster.bench.watching.deliveries import Deliveries
+from kvcluster.bench.workloads import Context
+
+QUIET_S = 5.0
+"""If nothing has come for this long after the last put, the missing events count as lost."""
+STOPPED_QUIET_S = 1.0
+"""The same if the run was stopped or a server is gone."""
+POLL_S = 0.01
+
+
+class Written(NamedTuple):
+    """The writer made puts 0..puts-1 since the run began; `failed` of them may have had no effect."""
+
+    puts: int
+    failed: Sequence[int]
+    is_last: bool
+
+
+def report_written(context: Context, written: Written) -> None:
+    context.broadcast({"written": [written.puts, list(written.failed), written.is_last]})
+
+
+async def wait_readers(context: Context, readers: int) -> None:
+    """For the writer: waits until all readers are ready for the next phase, or the run is stopped."""
+    ready: set[int] = set()
+    while len(ready) < readers:
+        message = await _receive(context, None)
+        if message is None:
+            return
+        if "ready" in message:
+            ready.add(message["ready"])
+
+
+async def follow(
+    context: Context, deliveries: Deliveries, missing: Callable[[Written], int], reset: Callable[[Written], object]
+) -> Written | None:
+    """Runs a reader to its end. Returns what was written in total, or None if the run was stopped before the writer reported it.
+
+    missing(written): number of events still expected. reset(written): called at the end of the warm-up.
+    """
+    try:
+        while True:
+            context.broadcast({"ready": context.index})
+            written = await _receive_written(context)
+            if written is None:
+                return None
+            await _settle(context, deliveries, partial(missing, written))
+            if written.is_last:
+                return written
+            reset(written)
+    finally:
+        context.broadcast({"ready": context.index})  # the writer must not wait for this reader any more
+
+
+async def _receive_written(context: Context) -> Written | None:
+    while True:
+        message = await _receive(context, STOPPED_QUIET_S)
+        if message is None:
+            return None
+        if "written" in message:
+            return Written(*message["written"])
+
+
+async def _receive(context: Context, patience_s: float | None) -> Any:
+    """Returns the next message of another worker. After the run was stopped, waits only patience_s (None: not at all) and then
+    returns None."""
+    receiving = asyncio.ensure_future(context.inbox.get())
+    stopping = asyncio.ensure_future(context.stop.wait())
+    try:
+        await asyncio.wait((receiving, stopping), return_when=asyncio.FIRST_COMPLETED)
+        if not receiving.done() and patience_s is not None:
+            await asyncio.wait((receiving,), timeout=patience_s)
+        return receiving.result() if receiving.done() else None
+    finally:
+        receiving.cancel()
+        stopping.cancel()
+
+
+async def _settle(context: Context, deliveries: Deliveries, missing: Callable[[], int]) -> None:
+    """Waits until no event is missing, or none has come for a while. The measured time ends with the last delivery."""
+    loop = asyncio.get_running_loop()
+    seen, since_s = -1, loop.time()
+    while missing():
+        if deliveries.events != seen:
+            seen, since_s = deliveries.events, loop.time()
+        quiet_s = STOPPED_QUIET_S if context.stop.is_set() else min(QUIET_S, context.plan.timeout_s)
+        if loop.time() - since_s > quiet_s:
+            return
+        await asyncio.sleep(POLL_S)

@@ -1,0 +1,165 @@
+"""Runs one worker's share of a load test.
+
+    run_share(plan, index, port):  prepare ─▶ "ready" ─▶ waits for "go" ─▶ warm-up ─▶ measured part ─▶ returns its share
+
+Messages to and from the run go through a Port, so the same function runs in a worker process (workers.py), on a Dask cluster
+(dask.py) and in tests.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from pathlib import Path
+from typing import Any, Protocol
+
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.workloads import Context, Workload, module_of, processes_of
+
+TICK_S = 1.0
+BEAT_S = 0.02
+"""How often a worker checks whether it runs in time."""
+
+
+class Port(Protocol):
+    """Sends messages to the process that controls the run, and receives them."""
+
+    def send(self, kind: str, data: Any = None) -> None:
+        """kind: "ready", "progress" (operations and errors so far), "broadcast" (a message for the other workers)."""
+
+    async def receive(self) -> tuple[str, Any]:
+        """("go", start time in the plan's clock), ("message", data of a broadcast), ("stop", None)."""
+
+
+async def run_share(plan: Plan, index: int, port: Port) -> dict[str, Any]:
+    """Runs worker `index` and returns its share as plain JSON. Raises LoadError, ConfigError if it cannot begin."""
+    recorder = Recorder()
+    context = Context(plan, index, processes_of(plan), recorder, lambda data: port.send("broadcast", data))
+    workload: Workload = module_of(plan.workload).make(context)
+    try:
+        await workload.prepare()
+        port.send("ready")
+        go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
+        listening = asyncio.ensure_future(_listen(port, context, go))
+        try:
+            return await _measure(workload, context, port, await go)
+        finally:
+            listening.cancel()
+    finally:
+        await workload.close()
+
+
+async def _listen(port: Port, context: Context, go: asyncio.Future[float]) -> None:
+    while True:
+        kind, data = await port.receive()
+        if kind == "go" and not go.done():
+            go.set_result(data)
+        elif kind == "message":
+            context.inbox.put_nowait(data)
+        elif kind == "stop":
+            context.stop.set()
+            if not go.done():
+                go.set_result(context.now())
+
+
+class Meter:
+    """Measures when the measured part began, and since then: the CPU time of this process, how long it waited for a CPU, and its
+    longest delay. Latencies contain these delays, although the server has not caused them."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self.begun_s = 0.0
+        self.longest_delay_s = 0.0
+        self._cpu_s = 0.0
+        self._waited_s = 0.0
+
+    def begin(self) -> None:
+        self._context.recorder.begin()
+        self.begun_s = self._context.now()
+        self.longest_delay_s = 0.0
+        self._cpu_s = time.process_time()
+        self._waited_s = _waited_s()
+
+    async def beat(self) -> None:
+        """Runs until it is cancelled: measures by how much timers are late."""
+        loop = asyncio.get_running_loop()
+        while True:
+            due_s = loop.time() + BEAT_S
+            await asyncio.sleep(BEAT_S)
+            self.longest_delay_s = max(self.longest_delay_s, loop.time() - due_s)
+
+    def measured(self, ended_s: float) -> dict[str, float]:
+        """The shares are those of one core."""
+        cpu_s, span_s = time.process_time() - self._cpu_s, max(ended_s - self.begun_s, 1e-9)
+        return {
+            "cpu_s": cpu_s,
+            "cpu_share": cpu_s / span_s,
+            "waited_share": (_waited_s() - self._waited_s) / span_s,
+            "longest_delay_s": self.longest_delay_s,
+        }
+
+
+def _waited_s() -> float:
+    """How long this process was ready to run, but other processes had the CPUs. 0 on systems that do not say it."""
+    try:
+        return int(Path("/proc/self/schedstat").read_text().split()[1]) / 1e9
+    except (OSError, IndexError, ValueError):
+        return 0.0
+
+
+async def _measure(workload: Workload, context: Context, port: Port, start_s: float) -> dict[str, Any]:
+    plan, recorder = context.plan, context.recorder
+    await asyncio.sleep(max(start_s - context.now(), 0))
+    meter = Meter(context)
+    meter.begin()
+    warm_up_s = plan.warm_up_s if workload.is_timed else 0.0
+    if not warm_up_s:
+        workload.begin()
+    timing = asyncio.ensure_future(_keep_time(workload, context, port, meter, warm_up_s))
+    beating = asyncio.ensure_future(meter.beat())
+    try:
+        await workload.run()
+    finally:
+        timing.cancel()
+        beating.cancel()
+    ended_s = context.now()
+    return {
+        **recorder.share(),
+        "unit": workload.unit,
+        "begun_s": meter.begun_s,
+        "ended_s": ended_s,
+        **meter.measured(ended_s),
+        "interrupted": context.interrupted,
+        "extra": workload.extra(),
+    }
+
+
+async def _keep_time(workload: Workload, context: Context, port: Port, meter: Meter, warm_up_s: float) -> None:
+    """Ends the warm-up and the run in time, ticks once a second, and stops the run if no answers come."""
+    plan = context.plan
+    recorder = context.recorder
+    now = context.now
+    if warm_up_s:
+        await asyncio.sleep(warm_up_s)
+        meter.begin()
+        workload.begin()
+    next_s = meter.begun_s
+    end_s = meter.begun_s + plan.limit_s if plan.limit_s and workload.is_timed else float("inf")
+    done, answered_s = 0, now()
+    while True:
+        next_s += TICK_S * max(
+            1, math.ceil((now() - next_s) / TICK_S)
+        )  # ticks that this process has missed are skipped
+        await asyncio.sleep(max(min(next_s, end_s) - now(), 0))
+        if now() >= end_s:
+            context.stop.set()
+            return
+        recorder.tick()
+        if recorder.operations + recorder.errors > done:
+            done, answered_s = recorder.operations + recorder.errors, now()
+        elif workload.is_timed and now() - answered_s > plan.timeout_s:
+            context.interrupt(f"no answer for {plan.timeout_s:g} s")
+            return
+        port.send("progress", {"operations": recorder.operations, "errors": recorder.errors})

@@ -1,0 +1,327 @@
+"""Runs a load test in worker processes and returns the merged Result.
+
+    result = asyncio.run(run_plan(Plan(workload="put", endpoints=["127.0.0.1:2379"], clients=32, conns=4, total=40_000)))
+    print(result.throughput, result.latency_ms["p99"])
+
+    spawned ──all ready──▶ go ──▶ running ──shares──▶ done
+       │ one fails: LoadError        │ Ctrl-C or a worker dies: "stop" to the others, and a Result with `interrupted`
+
+Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers end with this process:
+each watches its pipe, and is killed if it does not end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime
+import multiprocessing
+import os
+import signal
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from functools import partial
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from kvcluster.bench.connections import LoadError
+from kvcluster.bench.environment import describe_machine, find_server_version
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.result import Result, build_result
+from kvcluster.bench.worker import run_share
+from kvcluster.bench.workloads import processes_of
+from kvcluster.errors import KvClusterError
+from kvcluster.version import program_name
+
+PREPARE_S = 120.0
+"""How long the slowest worker may take to connect and write its keys, per million keys."""
+LEAD_S = 0.05
+"""Delay between "go" and the start, so that all worker processes start together."""
+STOP_S = 10.0
+"""How long workers may take to return their shares after "stop"."""
+START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
+"""With a fork server, the imports of all workers together take half a second of CPU time; without (on Windows), those of each."""
+
+
+class Progress(NamedTuple):
+    """Reported once a second. elapsed_s: since the start, warm-up included."""
+
+    elapsed_s: float
+    operations: int
+    errors: int
+
+
+OnProgress = Callable[[Progress], object]
+
+
+async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
+    """Runs the plan. Raises LoadError if the run cannot begin; later problems are described in the Result's `interrupted`.
+
+    If it is cancelled (Ctrl-C), it ends the workers and still returns a Result of what was measured.
+    """
+    run = Run(plan, on_progress or (lambda progress: None))
+    processes = [_ProcessWorker(plan, index) for index in range(processes_of(plan))]
+    for worker in processes:
+        receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
+    try:
+        return await run.until_done(processes)
+    finally:
+        for worker in processes:
+            worker.end()
+
+
+class Worker(ABC):
+    """What a run knows of one of its workers."""
+
+    def __init__(self) -> None:
+        self.share: dict[str, Any] | None = None
+        self.progress = {"operations": 0, "errors": 0}
+        self.is_ready = self.is_over = False
+
+    @abstractmethod
+    def send(self, kind: str, data: Any = None) -> None:
+        """Sends it a message, see worker.Port. Does nothing if it has ended."""
+
+
+class _ProcessWorker(Worker):
+    """A worker process and the pipe to it."""
+
+    def __init__(self, plan: Plan, index: int) -> None:
+        super().__init__()
+        context: Any = multiprocessing.get_context(START_METHOD)  # its type is known only for a literal
+        context.set_forkserver_preload([__name__])
+        self.pipe, theirs = context.Pipe()
+        self.process = context.Process(target=_main, args=(plan, index, theirs), daemon=True)
+        self.process.start()
+        theirs.close()
+
+    def send(self, kind: str, data: Any = None) -> None:
+        with contextlib.suppress(OSError):
+            self.pipe.send((kind, data))
+
+    def end(self) -> None:
+        if self.share is None:
+            self.process.terminate()
+        self.process.join(2)
+        if self.process.is_alive():
+            self.process.kill()
+            self.process.join()
+
+
+def _report_exit(run: Run, worker: _ProcessWorker) -> None:
+    """The worker's process has ended."""
+    if not worker.is_over:
+        worker.process.join(1)
+        run.on_message(worker, "failed", f"a worker of the load tester ended (exit code {worker.process.exitcode})")
+
+
+class Run:
+    """A run whose workers were started, wherever they are. lead_s: delay between "go" and the start.
+
+    is_local: whether they are on this machine, which the result then describes, with the servers in plan.server_pids.
+    """
+
+    def __init__(self, plan: Plan, on_progress: OnProgress, *, lead_s: float = LEAD_S, is_local: bool = True) -> None:
+        self._plan = plan
+        self._on_progress = on_progress
+        self._lead_s = lead_s
+        self._is_local = is_local
+        self._loop = asyncio.get_running_loop()
+        self._changed = asyncio.Event()
+        self._failure: str | None = None
+        self._interrupted: str | None = None
+        self._workers: Sequence[Worker] = ()
+        self._start_s = 0.0
+
+    async def until_done(self, workers: Sequence[Worker]) -> Result:
+        """See `run_plan`. The messages of the workers have to be passed to `on_message`."""
+        plan, self._workers = self._plan, workers
+        started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
+        patience_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
+        try:
+            async with asyncio.timeout(patience_s):
+                await self._until(lambda: all(worker.is_ready for worker in self._workers))
+        except TimeoutError:
+            raise LoadError(f"the workers were not ready within {patience_s:.0f} s") from None
+        servers = _Servers(plan.server_pids if self._is_local else ())
+        machine = describe_machine() if self._is_local else {}
+        server_version = await find_server_version(plan)
+        await self._measure(servers)
+        if machine:
+            machine["load"] = [machine["load"], describe_machine()["load"]]
+        return build_result(
+            plan,
+            [worker.share for worker in self._workers if worker.share is not None],
+            servers=servers.measured(),
+            interrupted=self._interrupted,
+            started_at=started_at,
+            program=program_name(),
+            machine=machine,
+            server_version=server_version,
+        )
+
+    async def _measure(self, servers: _Servers) -> None:
+        clock = time.perf_counter if self._plan.clock == "perf_counter" else time.time
+        self._start_s = time.perf_counter() + self._lead_s
+        for worker in self._workers:
+            worker.send("go", clock() + self._lead_s)
+        beginning = self._loop.call_later(self._lead_s + self._plan.warm_up_s, servers.begin)
+        ticking = asyncio.ensure_future(self._tick())
+        try:
+            await self._until(self._is_over)
+            if self._failure is not None:  # the last worker to end was the one that failed
+                raise LoadError(self._failure)
+        except asyncio.CancelledError:
+            self._interrupted = "stopped by the user"
+            task = asyncio.current_task()
+            if task is not None:
+                task.uncancel()
+        except LoadError as error:
+            self._interrupted = str(error)
+        finally:
+            ticking.cancel()
+            beginning.cancel()
+        servers.end()
+        if not self._is_over():
+            for worker in self._workers:
+                worker.send("stop")
+            self._failure = None
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(STOP_S):
+                    await self._until(self._is_over)
+
+    def _is_over(self) -> bool:
+        return all(worker.is_over for worker in self._workers)
+
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        """Waits for the condition. Raises LoadError if a worker has failed."""
+        while not condition():
+            if self._failure is not None:
+                raise LoadError(self._failure)
+            self._changed.clear()
+            await self._changed.wait()
+
+    async def _tick(self) -> None:
+        while True:
+            await asyncio.sleep(1)
+            done = [worker.progress for worker in self._workers]
+            self._on_progress(
+                Progress(
+                    time.perf_counter() - self._start_s,
+                    sum(each["operations"] for each in done),
+                    sum(each["errors"] for each in done),
+                )
+            )
+
+    def on_message(self, worker: Worker, kind: str, data: Any) -> None:
+        """kind: see worker.Port; also "share", the last message, and "failed" with the reason."""
+        self._changed.set()
+        if kind == "ready":
+            worker.is_ready = True
+        elif kind == "progress":
+            worker.progress = data
+        elif kind == "broadcast":
+            for other in self._workers:
+                if other is not worker:
+                    other.send("message", data)
+        elif kind == "share":
+            worker.share = data
+            worker.is_over = True
+        elif kind == "failed":
+            worker.is_over = True
+            self._failure = data
+
+
+def receive_in_thread(pipe: Connection, on_message: Callable[[str, Any], object], on_end: Callable[[], object]) -> None:
+    """Calls on_message(kind, data) in this event loop for each message, and on_end() when the pipe ends; then closes the pipe.
+
+    Uses a thread, because a message may be larger than the pipe's buffer, and waiting for the rest would block the loop.
+    """
+    loop = asyncio.get_running_loop()
+
+    def receive() -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed, so the message is not needed
+            try:
+                while True:
+                    loop.call_soon_threadsafe(on_message, *pipe.recv())
+            except (EOFError, OSError):
+                loop.call_soon_threadsafe(on_end)
+            finally:
+                pipe.close()
+
+    threading.Thread(target=receive, daemon=True, name="pipe of a worker").start()
+
+
+class _Servers:
+    """CPU seconds and resident memory of these processes, from /proc; empty on systems without it."""
+
+    def __init__(self, pids: Sequence[int]) -> None:
+        self._pids = pids
+        self._begun: dict[int, float] = {}
+        self._ended: dict[int, tuple[float, float]] = {}
+        self.begin()
+
+    def begin(self) -> None:
+        self._begun = {pid: usage[0] for pid in self._pids if (usage := _usage(pid)) is not None}
+
+    def end(self) -> None:
+        self._ended = {pid: usage for pid in self._pids if (usage := _usage(pid)) is not None}
+
+    def measured(self) -> list[dict[str, float]]:
+        return [
+            {"pid": pid, "cpu_s": round(cpu_s - self._begun[pid], 3), "rss_mb": round(rss_mb, 1)}
+            for pid, (cpu_s, rss_mb) in self._ended.items()
+            if pid in self._begun
+        ]
+
+
+def _usage(pid: int) -> tuple[float, float] | None:
+    """(user and system CPU seconds of all threads, resident MB)."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+    except (OSError, IndexError, ValueError):
+        return None
+    cpu_s = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return cpu_s, pages * os.sysconf("SC_PAGE_SIZE") / 1e6
+
+
+# -- in the worker's process --------------------------------------------------------------------------------------------
+
+
+class _PipePort:
+    """A worker.Port over a multiprocessing pipe. This process ends when the parent's end of the pipe is closed."""
+
+    def __init__(self, pipe: Connection) -> None:
+        self._pipe = pipe
+        self._received: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
+        # Without the parent there is nothing left to do.
+        receive_in_thread(pipe, self._on_message, partial(os._exit, 1))
+
+    def _on_message(self, kind: str, data: Any) -> None:
+        self._received.put_nowait((kind, data))
+
+    def send(self, kind: str, data: Any = None) -> None:
+        self._pipe.send((kind, data))
+
+    async def receive(self) -> tuple[str, Any]:
+        return await self._received.get()
+
+
+def _main(plan: Plan, index: int, pipe: Connection) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the parent, which sends "stop"
+    import uvloop  # here, because only the workers need it
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        runner.run(_report(plan, index, pipe))
+
+
+async def _report(plan: Plan, index: int, pipe: Connection) -> None:
+    port = _PipePort(pipe)
+    try:
+        port.send("share", await run_share(plan, index, port))
+    except (KvClusterError, OSError) as error:
+        port.send("failed", str(error))

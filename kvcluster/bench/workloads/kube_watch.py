@@ -1,0 +1,27 @@
+"""The `kube-watch` workload: informers of a Kubernetes API server, and a writer of objects. Has the figures of `watch`.
+
+The informers are spread over plan.workers processes and over the endpoints; the writer has its own process. Endpoints are URLs of
+API servers; token_file and ca_file are used if the servers need them.
+"""
+
+from __future__ import annotations
+
+from kvcluster.bench.kube import Informers, ObjectWriter
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.watching import merge
+from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads.watch import part
+
+__all__ = ["make", "merge", "processes"]
+
+
+def processes(plan: Plan) -> int:
+    """Number of processes: the readers (at most one per informer) and, last, the writer."""
+    return min(plan.workers, plan.informers) + 1
+
+
+def make(context: Context) -> Workload:
+    readers = context.processes - 1
+    if context.index == readers:
+        return ObjectWriter(context, readers)
+    return Informers(context, part(context.plan.informers, readers, context.index))

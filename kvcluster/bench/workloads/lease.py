@@ -1,0 +1,102 @@
+"""The `lease` workload: keep-alives of many leases, over one LeaseKeepAlive stream for each connection.
+
+The server answers in order, so an answer belongs to the oldest open request of its stream. Each worker grants its share of the
+leases before the run and revokes them after it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from itertools import cycle
+from typing import Any
+
+from kvcluster import pb
+from kvcluster.bench.arrivals import Connection
+from kvcluster.bench.connections import LoadError
+from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads.unary import Unary, fill, until_answered
+from kvcluster.wire import ClientConnection, Outcome
+
+GRANT, REVOKE, KEEP_ALIVE = (
+    "/etcdserverpb.Lease/LeaseGrant",
+    "/etcdserverpb.Lease/LeaseRevoke",
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+)
+TTL_S = 600
+OK = Outcome(0, "")
+
+
+class KeepAliveStream:
+    """An arrivals.Connection over one stream: `call_unary` sends a message, and the next message that comes is its answer."""
+
+    def __init__(self, connection: ClientConnection) -> None:
+        self._waiting: deque[Any] = deque()
+        self._error: Outcome | None = None
+        self._stream = connection.open_stream(KEEP_ALIVE, self._on_message, self._end)
+
+    @property
+    def is_closed(self) -> bool:
+        return self._error is not None
+
+    def call_unary(self, path: str, payload: bytes, done: Any) -> None:
+        if self._error is not None:
+            done(self._error)
+            return
+        self._waiting.append(done)
+        self._stream.send(payload)
+
+    def _on_message(self, payload: bytes) -> None:
+        if self._waiting:
+            self._waiting.popleft()(OK._replace(payload=payload))
+
+    def _end(self, outcome: Outcome) -> None:
+        self._error = outcome._replace(code=outcome.code or 14, text=outcome.text or "the stream ended", was_sent=False)
+        waiting, self._waiting = self._waiting, deque()
+        for done in waiting:
+            done(self._error)
+
+
+class KeepAlives(Unary):
+    def __init__(self, context: Context) -> None:
+        self._ids: list[int] = []
+        self._requests: Any = None
+        super().__init__(context, "keep-alives", self._next, check=_check_alive)
+
+    def _next(self, caller: int) -> tuple[str, bytes]:
+        return KEEP_ALIVE, next(self._requests)
+
+    async def prepare(self) -> None:
+        await super().prepare()
+        plan, index = self._context.plan, self._context.index
+        grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
+        for _ in range(max(plan.share(plan.leases, index), 1)):
+            outcome = await until_answered(self._channels[0], GRANT, grant, plan.timeout_s)
+            if outcome.code:
+                raise LoadError(f"granting leases: {outcome.text} (code {outcome.code})")
+            self._ids.append(pb.LeaseGrantResponse.FromString(outcome.payload).ID)
+        self._requests = cycle([pb.LeaseKeepAliveRequest(ID=id).SerializeToString() for id in self._ids])
+
+    def connections(self) -> Sequence[Connection]:
+        return [KeepAliveStream(channel.connection) for channel in self._channels]
+
+    async def close(self) -> None:
+        """Revokes the leases, if the server can still be reached."""
+        alive = [channel.connection for channel in self._channels if not channel.is_closed]
+        if alive and self._ids:
+            revokes = [pb.LeaseRevokeRequest(ID=id).SerializeToString() for id in self._ids]
+            try:
+                async with asyncio.timeout(self._context.plan.timeout_s):
+                    await fill(alive[0], revokes, REVOKE)
+            except (LoadError, TimeoutError):
+                pass
+        await super().close()
+
+
+def _check_alive(caller: int, payload: bytes) -> str | None:
+    return None if pb.LeaseKeepAliveResponse.FromString(payload).TTL > 0 else "the lease is gone"
+
+
+def make(context: Context) -> Workload:
+    return KeepAlives(context)

@@ -1,0 +1,23 @@
+"""The `mixed` workload: ranges (read_ratio of the requests) and puts, in random order by the seed."""
+
+from __future__ import annotations
+
+from itertools import cycle
+from random import Random
+
+from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads.range import fill_requests, range_requests
+from kvcluster.bench.workloads.unary import PUT, RANGE, Unary, key_numbers, make_key, put_template, ring_size
+
+
+def make(context: Context) -> Workload:
+    plan = context.plan
+    template = put_template(plan)
+    dice = Random(f"mixed {plan.seed} {context.index}")
+    puts = [template.fill(make_key(plan, number)) for number in key_numbers(plan, context.index, ring_size(plan))]
+    requests = [
+        (RANGE, range_) if dice.random() < plan.read_ratio else (PUT, put)
+        for range_, put in zip(range_requests(plan, context.index), puts, strict=True)
+    ]
+    following = cycle(requests).__next__
+    return Unary(context, "requests", lambda caller: following(), fill=fill_requests(plan))

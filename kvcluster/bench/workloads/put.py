@@ -1,0 +1,23 @@
+"""The `put` workload: puts of val_size bytes to key_space_size keys."""
+
+from __future__ import annotations
+
+from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads.unary import PUT, Unary, key_numbers, make_key, put_template, ring_of, ring_size
+
+
+def make(context: Context) -> Workload:
+    plan = context.plan
+    template = put_template(plan)
+    if plan.sequential_keys:  # perhaps millions, so each request is built when it is sent
+        start = context.index * plan.key_space_size // plan.workers
+        number = start - 1
+
+        def source(caller: int) -> tuple[str, bytes]:
+            nonlocal number
+            number += 1
+            return PUT, template.fill(make_key(plan, number % plan.key_space_size))
+
+        return Unary(context, "puts", source)
+    numbers = key_numbers(plan, context.index, ring_size(plan))
+    return Unary(context, "puts", ring_of(PUT, [template.fill(make_key(plan, number)) for number in numbers]))

@@ -1,0 +1,199 @@
+"""Runs every workload that consists of unary requests; each workload only supplies the requests and a check.
+
+`source(caller number)` returns the path and the bytes of the next request. `check(caller number, response)` returns what is wrong
+with an answer, or None.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from itertools import cycle
+from random import Random
+from typing import Any
+
+from kvcluster import pb
+from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, Connection, OpenLoop, Source
+from kvcluster.bench.connections import LoadError, open_channels
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.workloads import Context, Workload
+from kvcluster.client import Channel
+from kvcluster.wire import Outcome
+
+PUT = "/etcdserverpb.KV/Put"
+RANGE = "/etcdserverpb.KV/Range"
+TXN = "/etcdserverpb.KV/Txn"
+RING = 16_384
+"""Number of requests that are built before the run and sent in turn."""
+FILL_AHEAD = 256
+
+
+class Unary(Workload):
+    """See the module. fill: puts that worker 0 sends once before the run."""
+
+    is_timed = True
+
+    def __init__(
+        self, context: Context, unit: str, source: Source, *, check: Check | None = None, fill: Iterable[bytes] = ()
+    ) -> None:
+        self.unit = unit
+        self._context = context
+        self._source = source
+        self._check = check
+        self._fill = fill
+        self._channels: list[Channel] = []
+        self._arrivals: Arrivals | None = None
+        self._limit = 0
+        """Number of operations to count; set when the warm-up is over."""
+
+    async def prepare(self) -> None:
+        plan, index = self._context.plan, self._context.index
+        # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
+        first = sum(plan.share(plan.conns, earlier) for earlier in range(index))
+        self._channels = await open_channels(plan.endpoints, max(plan.share(plan.conns, index), 1), offset=first)
+        if index == 0:
+            await fill(self._channels[0].connection, self._fill)
+
+    def connections(self) -> Sequence[Connection]:
+        """One for each channel, in order: what the requests are sent on."""
+        return [channel.connection for channel in self._channels]
+
+    async def run(self) -> None:
+        context = self._context
+        plan = self._context.plan
+        connections = self.connections()
+        if plan.rate:
+            arrivals: Arrivals = OpenLoop(
+                connections, self._source, context.recorder, rate=plan.rate / plan.workers, now=context.now,
+                later=asyncio.get_running_loop().call_later, check=self._check,
+            )  # fmt: skip
+        else:
+            arrivals = ClosedLoop(
+                connections, self._source, context.recorder, clients=max(plan.share(plan.clients, context.index), 1),
+                now=context.now, check=self._check,
+            )  # fmt: skip
+        self._arrivals = arrivals
+        for channel, connection in zip(self._channels, connections, strict=True):
+            channel.on_lost = partial(arrivals.on_connection_lost, connection)
+        arrivals.on_dead = context.interrupt
+        arrivals.begin(self._limit)
+        arrivals.start()  # type: ignore[attr-defined]
+        await until_either(arrivals.finished, context.stop)
+        arrivals.stop()
+
+    def begin(self) -> None:
+        self._limit = self._context.plan.share(self._context.plan.total, self._context.index)
+        if self._arrivals is not None:
+            self._arrivals.begin(self._limit)
+
+    async def close(self) -> None:
+        for channel in self._channels:
+            channel.close()
+
+
+async def until_either(*events: Any) -> None:
+    """Returns when one of the asyncio.Events is set."""
+    waiting = [asyncio.ensure_future(event.wait()) for event in events]
+    try:
+        await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in waiting:
+            task.cancel()
+
+
+async def fill(connection: Connection, requests: Iterable[bytes], path: str = PUT) -> None:
+    """Sends each request once, FILL_AHEAD at a time. Raises LoadError for the first that fails."""
+    finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    left = iter(requests)
+    under_way = 0
+
+    def send() -> None:
+        nonlocal under_way
+        request = next(left, None)
+        if request is not None:
+            under_way += 1
+            connection.call_unary(path, request, done)
+        elif not under_way and not finished.done():
+            finished.set_result(None)
+
+    def done(outcome: Outcome) -> None:
+        nonlocal under_way
+        under_way -= 1
+        if finished.done():
+            return
+        if outcome.code:
+            finished.set_exception(LoadError(f"preparing keys: {outcome.text} (code {outcome.code})"))
+        else:
+            send()
+
+    for _ in range(FILL_AHEAD):
+        send()
+    await finished
+
+
+async def until_answered(channel: Channel, path: str, request: bytes, timeout_s: float) -> Outcome:
+    """Sends one request and returns its outcome. Raises LoadError if no answer comes in time."""
+    answered: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+
+    def done(outcome: Outcome) -> None:
+        if not answered.done():
+            answered.set_result(outcome)
+
+    channel.connection.call_unary(path, request, done)
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await answered
+    except TimeoutError:
+        raise LoadError(f"{channel.endpoint} does not answer within {timeout_s:g} s") from None
+
+
+def make_key(plan: Plan, number: int) -> bytes:
+    """`prefix` and a number, padded with zeros to key_size."""
+    prefix = plan.prefix.encode()
+    return b"%s%0*d" % (prefix, max(plan.key_size - len(prefix), len(str(plan.key_space_size - 1))), number)
+
+
+def key_numbers(plan: Plan, index: int, count: int) -> list[int]:
+    """Numbers of the keys that a worker's requests use: in order from its own start, or random by the seed."""
+    if plan.sequential_keys:
+        start = index * plan.key_space_size // plan.workers
+        return [(start + number) % plan.key_space_size for number in range(count)]
+    dice = Random(f"{plan.seed} {index}")
+    return [dice.randrange(plan.key_space_size) for _ in range(count)]
+
+
+def make_value(plan: Plan) -> bytes:
+    return Random(plan.seed).randbytes(plan.val_size)
+
+
+class Template:
+    """Builds requests that differ only in the key: serialized once, then the key is inserted. All keys have the same length."""
+
+    def __init__(self, build: Callable[[bytes], bytes], key_bytes: int) -> None:
+        sample = b"\x01" * key_bytes
+        self._pieces = build(sample).split(sample)
+        if len(self._pieces) < 2:
+            raise ValueError("the request does not contain its key")
+
+    def fill(self, key: bytes) -> bytes:
+        return key.join(self._pieces)
+
+
+def put_template(plan: Plan) -> Template:
+    """The template of puts, which all have the same value."""
+    value = make_value(plan)
+    return Template(lambda key: pb.PutRequest(key=key, value=value).SerializeToString(), len(make_key(plan, 0)))
+
+
+def ring_of(path: str, requests: Iterable[bytes]) -> Source:
+    """The same requests in turn, for all callers together."""
+    following = cycle([(path, request) for request in requests]).__next__
+    return lambda caller: following()
+
+
+def ring_size(plan: Plan) -> int:
+    """Number of requests to build. Sequential keys need one request for each key."""
+    if plan.sequential_keys:
+        return plan.key_space_size
+    return min(plan.total or RING, RING)

@@ -1,0 +1,82 @@
+"""The `watch` workload: one process writes, plan.workers processes hold streams × watch_per_stream watchers.
+
+Each value begins with the time of writing (watching/stamp.py). Every delivery is checked and its latency counted; the "watch"
+block of the result is built by watching/figures.py.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kvcluster import pb
+from kvcluster.bench.connections import open_channels
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.watching import Done, Reader, Selection, Writer, merge, stamp_value
+from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads.unary import PUT
+from kvcluster.client import Channel
+from kvcluster.wire import Outcome
+
+__all__ = ["make", "make_side", "merge", "processes"]
+
+
+def processes(plan: Plan) -> int:
+    """Number of processes: the readers (at most one per stream) and, last, the writer."""
+    return min(plan.workers, plan.streams) + 1
+
+
+def part(amount: int, parts: int, index: int) -> range:
+    """The numbers below `amount` that belong to part `index` of `parts`."""
+    return range(index * amount // parts, (index + 1) * amount // parts)
+
+
+def make(context: Context) -> Workload:
+    plan = context.plan
+    width = plan.key_size - len(plan.prefix)
+    selection = Selection(plan.prefix.encode(), plan.watched, plan.watched_keys, width)
+    return make_side(context, selection, plan.watch_per_stream)
+
+
+def make_side(context: Context, selection: Selection, per_stream: int) -> Workload:
+    """This process's workload: reading or, in the last process, writing."""
+    plan, readers = context.plan, context.processes - 1
+    if context.index == readers:
+        return WriterWorkload(context, selection, readers)
+    conns = part(plan.conns, readers, context.index)
+    return Reader(
+        context, selection, streams=part(plan.streams, readers, context.index), per_stream=per_stream,
+        conns=max(len(conns), 1), offset=conns.start,
+    )  # fmt: skip
+
+
+class WriterWorkload(Workload):
+    def __init__(self, context: Context, selection: Selection, readers: int) -> None:
+        self._context = context
+        self._selection = selection
+        self._readers = readers
+        self._writer = Writer(context, self._put)
+        self._channels: list[Channel] = []
+
+    async def prepare(self) -> None:
+        self._channels = await open_channels(self._context.plan.endpoints, 1)
+        for channel in self._channels:
+            channel.on_lost = self._context.interrupt
+
+    async def run(self) -> None:
+        await self._writer.run(self._readers)
+
+    def _put(self, number: int, stamp_ns: int, done: Done) -> None:
+        value = stamp_value(stamp_ns, number, self._context.plan.val_size)
+        request = pb.PutRequest(key=self._selection.key(number), value=value).SerializeToString()
+
+        def answer(outcome: Outcome) -> None:
+            done(f"{outcome.text or 'no text'} (code {outcome.code})" if outcome.code else None)
+
+        self._channels[0].connection.call_unary(PUT, request, answer)
+
+    def extra(self) -> dict[str, Any]:
+        return self._writer.share()
+
+    async def close(self) -> None:
+        for channel in self._channels:
+            channel.close()

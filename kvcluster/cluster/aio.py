@@ -1,0 +1,478 @@
+"""Runs several members in the caller's event loop, with a network that can be partitioned.
+
+    async with AsyncCluster(members=3) as cluster:
+        client = cluster.client()                # uses the leader; client(member=1) uses one member
+        url = await cluster.listen()             # a gRPC port of member 0, for etcdctl and others
+        await cluster.faults.lose_leader()       # faults.py: crashes, broken links, a full database
+        await cluster.snapshots.reset()          # snapshots.py: back to an earlier state
+
+Members are numbered from 0. They exchange messages in memory, without encoding; everything else is the code of a server.
+
+A stopped member keeps its log and vote, as a member with a disk would: `start_member` creates a new Member from them, which
+replays the log and catches up. Ports opened by `listen` are opened again with the member.
+
+An AsyncCluster belongs to the event loop that started it; elsewhere it and its clients raise WrongLoopError. `Cluster`
+(sync.py) can be used from every thread and event loop.
+
+A client that uses the leader moves its watches away from a stopped member at once, and from a member that has known no leader for
+3 election timeouts as soon as another one has a leader (etcd ends such streams too: require-leader).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import weakref
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from random import Random
+
+from kvcluster import pb
+from kvcluster.cluster.faults import Faults
+from kvcluster.cluster.local_members import LocalMember, LocalMembers, Named
+from kvcluster.cluster.replacement import promote
+from kvcluster.cluster.snapshots import Snapshots
+from kvcluster.cluster.status import MemberStatus, ask_status, with_lags
+from kvcluster.configuration.config import TlsFiles
+from kvcluster.embedded import EmbeddedClient
+from kvcluster.errors import ConfigError, StoppedError
+from kvcluster.links import Links
+from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
+from kvcluster.process.gc_tuning import MOST_YOUNG_IN_PROGRAMS, Collector
+from kvcluster.raft import MemoryStorage
+from kvcluster.server import Driver
+from kvcluster.timing.virtual_clock import Time, find_clock
+
+MAX_MEMBERS = 9
+READY_S = 10.0
+LEADERLESS_ELECTIONS = 3
+
+
+class AsyncCluster:
+    """Several members in the caller's event loop; `async with` starts and stops them. It belongs to this event loop.
+
+    Arguments of several methods:
+
+    member   a number from 0, or a name such as "m0"
+    """
+
+    def __init__(
+        self,
+        *,
+        members: int = 1,
+        time: Time = "real",
+        seed: int | None = None,
+        port: int | None = None,
+        tick_ms: int = 20,
+        election_ticks: int = 10,
+        request_timeout_s: float = 5.0,
+        watch_progress_notify_interval_s: float = 600.0,
+        snapshot_entries: int = 10_000,
+        tune_gc: bool = False,
+    ) -> None:
+        """All arguments are optional.
+
+        members            how many, 1 to 9
+        time               "real"; "manual": leases expire only by `advance` and `expire`. AsyncCluster only takes "real", or
+                           the VirtualClock of its event loop
+        seed               for ids and elections; None: random
+        port               of the first member, for etcd clients; 0: any free port. The others get free ports. None: AsyncCluster
+                           opens no ports until `listen`, and Cluster opens free ones
+        tick_ms            milliseconds between two ticks of a member. The defaults elect a leader within half a second, also on a
+                           slow machine, because all members slow down together
+        election_ticks     ticks without a leader, after which a member wants to become one
+        request_timeout_s  of a write without a quorum
+        watch_progress_notify_interval_s  time between two progress notifications of a watch
+        snapshot_entries   number of entries after which the log is shortened
+        tune_gc            for large stores: tunes the garbage collector of the whole process until the cluster stops. Long-lived
+                           objects are frozen (gc.freeze), also the caller's, whose reference cycles are not freed meanwhile
+
+        Raises ConfigError and ValueError.
+        """
+        if not 1 <= members <= MAX_MEMBERS:
+            raise ConfigError(f"members must be from 1 to {MAX_MEMBERS}, not {members}")
+        dice = Random(seed)
+        token = f"{dice.getrandbits(64):x}"
+        names = [f"m{number}" for number in range(members)]
+        urls = [(_peer_url(name),) for name in names]
+        ids = [member_id(url, token) for url in urls]
+        records = tuple(MemberRecord(*row) for row in zip(ids, names, urls, strict=True))
+        clock = self.clock = find_clock(time)
+        self._port = port
+        self._timeout_s = request_timeout_s + 2 * election_ticks * tick_ms / 1000
+        self._progress_interval_s = watch_progress_notify_interval_s
+        self._members = LocalMembers(dice, clock, watch_progress_notify_interval_s, self._tick)
+        for id in ids:
+            try:
+                config = MemberConfig(
+                    id=id, members=records, tick_ms=tick_ms, election_ticks=election_ticks,
+                    request_timeout_ticks=round(request_timeout_s * 1000 / max(tick_ms, 1)),
+                    snapshot_entries=snapshot_entries,
+                )  # fmt: skip
+            except ValueError as cause:
+                raise ConfigError(str(cause)) from cause
+            # No snapshots are encoded while it runs. What a restart needs is written when a member is stopped.
+            self._members.add(config, MemoryStorage(voters=ids))
+        self._leading = self._members[0]
+        """The last known leader, which clients try first."""
+        self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
+        self._ticked: asyncio.Future[None] | None = None
+        self._was_started = False
+        self._collector = Collector(most_young=MOST_YOUNG_IN_PROGRAMS) if tune_gc else None
+        self.faults = LocalFaults(self, self._members)
+        self.snapshots = Snapshots(self, self._members, self._clients, self._collector)
+
+    async def __aenter__(self) -> AsyncCluster:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    # -- life -------------------------------------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Starts all members. Returns when they have a leader and know each other's names.
+
+        Raises TimeoutError; RuntimeError if it was started before: stopped members are gone, so create another Cluster.
+        """
+        if self._was_started:
+            raise RuntimeError("a cluster can be started only once; create another one")
+        self._was_started = True
+        try:
+            if self._collector is not None:
+                self._collector.start()
+            drivers = [self._members.start(member) for member in self._members]
+            drivers[0].member.campaign()  # no need to wait for an election timeout: all members are here
+            async with asyncio.timeout(READY_S):
+                for driver in drivers:
+                    await driver.until(partial(_knows_all, driver.member))
+                await self.wait_leader()
+            await self.snapshots.set_baseline()
+            if self._port is not None:
+                for member in range(len(self)):
+                    await self.listen(member, 0 if member else self._port)
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        """Stops all members for good; calls in flight and watches end with StoppedError. Safe to call twice."""
+        self._members.check_loop()
+        self._members.is_over = True
+        for member in self._members.all:
+            if member.driver is not None:
+                await self._stop(member)
+            member.ports.release()
+        for client in list(self._clients):
+            client.fail_watches(StoppedError())
+        if self._collector is not None:
+            self._collector.stop()
+
+    async def stop_member(self, member: Named) -> None:
+        """Stops one member and keeps its storage; its pending calls get "server stopped". Raises ValueError if it is not
+        running."""
+        self._members.check_loop()
+        found = self._members[member]
+        found.running.member.log.snapshot_now()
+        await self._stop(found)
+        found.ports.hold()
+
+    async def _stop(self, member: LocalMember) -> None:
+        stopped = await self._members.stop(member)
+        for client in list(self._clients):
+            client.move_watches(stopped)
+        self._wake_waiters()
+
+    async def start_member(self, member: Named) -> None:
+        """Starts a stopped member again, with its storage and ports. Raises ValueError if it is running or the cluster was
+        stopped.
+
+        Raises ConfigError if another program has taken its port.
+        """
+        self._members.check_loop()
+        found = self._members[member]
+        if found.driver is not None:
+            raise ValueError(f"member {member} is running")
+        self._members.start(found)
+        await found.reopen_ports()
+        for client in list(self._clients):
+            client.resume_watches()
+
+    async def restart_member(self, member: Named) -> None:
+        """`stop_member`, if it runs, and `start_member`."""
+        if self.is_running(member):
+            await self.stop_member(member)
+        await self.start_member(member)
+
+    def _tick(self, member: LocalMember) -> None:
+        """Runs at every tick of a member. Moves its watchers if it has known no leader for too long, and another member has
+        one."""
+        self._wake_waiters()
+        driver = member.driver
+        if driver is None or driver.member.leader:
+            member.leaderless_ticks = 0
+            return
+        member.leaderless_ticks += 1
+        if member.leaderless_ticks >= LEADERLESS_ELECTIONS * member.config.election_ticks and self.leader() is not None:
+            for client in list(self._clients):
+                client.move_watches(driver.member)
+
+    # -- state ------------------------------------------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        """How many members there are, running or not."""
+        return len(self._members)
+
+    @property
+    def urls(self) -> list[str]:
+        """For each member, by number: the first URL that `listen` has opened, or ""."""
+        return [member.ports.opened[0][0] if member.ports.opened else "" for member in self._members.all]
+
+    def is_running(self, member: Named) -> bool:
+        """Whether the member was not stopped."""
+        return self._members[member].driver is not None
+
+    def is_paused(self, member: Named) -> bool:
+        """Whether the member runs, and is frozen by `faults.pause`."""
+        driver = self._members[member].driver
+        return driver is not None and driver.is_paused
+
+    def member(self, member: Named) -> Member:
+        """The Member object, for inspection. Raises ValueError if it is not running."""
+        return self._members[member].running.member
+
+    async def status(self) -> list[MemberStatus]:
+        """The status of each member, as `kvcluster status` shows it."""
+        responses = []
+        for member in self._members:
+            driver = member.driver
+            state = "ended" if driver is None else "paused" if driver.is_paused else ""
+            url = member.ports.opened[0][0] if member.ports.opened else ""
+            row = MemberStatus(member.name, os.getpid(), url, driver is not None, state)
+            responses.append(
+                (row._replace(error=state), 0) if state else await ask_status(self.client(member.name), row)
+            )
+        return with_lags(responses)
+
+    def leader(self) -> int | None:
+        """The number of the leader with the newest term, or None. A paused leader does not count."""
+        leading = [
+            (member.driver.member.term, number)
+            for number, member in enumerate(self._members.all)
+            if member.driver is not None and member.driver.member.is_leader and not member.driver.is_paused
+        ]
+        return max(leading)[1] if leading else None
+
+    async def wait_leader(self, *, other_than: int | None = None) -> int:
+        """Waits until a quorum follows a leader, and returns its number. Limit the time with asyncio.timeout.
+
+        other_than: a former leader that does not count. Raises StoppedError if no member is running.
+        """
+        self._members.check_loop()
+        number = self._find_followed_leader()
+        while number is None or number == other_than:
+            if self._ticked is None or self._ticked.done():
+                self._ticked = asyncio.get_running_loop().create_future()
+            await asyncio.shield(self._ticked)
+            number = self._find_followed_leader()
+        self._leading = self._members[number]  # an old leader that is cut off may not know yet that it is none
+        return number
+
+    def _find_followed_leader(self) -> int | None:
+        running = [member.driver.member for member in self._members if member.driver is not None]
+        if not running:
+            raise StoppedError("no member is running")
+        number = self.leader()
+        if number is None:
+            return None
+        id = self._members[number].config.id
+        return number if sum(member.leader == id for member in running) > len(self) // 2 else None
+
+    def _wake_waiters(self) -> None:
+        """A member has ticked or stopped."""
+        if self._ticked is not None and not self._ticked.done():
+            self._ticked.set_result(None)
+
+    # -- clients ----------------------------------------------------------------------------------------------------
+
+    def client(self, member: Named | None = None) -> EmbeddedClient:
+        """A client without sockets: of one member or, by default, of the current leader.
+
+        Without `member` the client works while any member runs. With it, calls raise StoppedError while that member is stopped,
+        and watches wait for its restart.
+        """
+        find = self._find_leading if member is None else partial(_find_running, self._members[member])
+        client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
+        self._clients.add(client)
+        return client
+
+    def _find_leading(self) -> Driver:
+        driver = self._leading.driver
+        if driver is not None and not driver.is_paused:  # the usual case; runs for every call
+            member = driver.member
+            if member.leader == member.id:
+                return driver
+        number = self.leader()
+        for found in self._members if number is None else [self._members[number]]:
+            if found.driver is not None and not found.driver.is_paused:
+                self._leading = found
+                return found.driver
+        raise StoppedError
+
+    async def listen(
+        self,
+        member: Named = 0,
+        port: int = 0,
+        *,
+        host: str = "127.0.0.1",
+        path: str | Path = "",
+        tls: TlsFiles = TlsFiles(),
+    ) -> str:
+        """Opens a port for clients of a member, for gRPC and HTTP/1.1. Returns the URL.
+
+        port: 0: any free one. host: the address. path: opens a unix socket instead, which only this user can connect to. tls:
+        certificates, to serve HTTPS. Raises ConfigError if the port or path is taken, ValueError if the member is not running.
+        """
+        self._members.check_loop()
+        found = self._members[member]
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        url = f"unix://{path}" if path else f"{'https' if tls.is_on else 'http'}://{address}"
+        url = await found.ports.open(found.running, found.services, url, tls)
+        driver = self._advertise(found, url)
+        state = driver.member
+        with suppress(StoppedError):  # it is advertised when the member starts again
+            await driver.until(lambda: not state.leader or state.is_published)
+        return url
+
+    def _advertise(self, member: LocalMember, url: str) -> Driver:
+        """Adds the URL to the member's record in the cluster; without a leader this happens at the next election."""
+        own = member.config.record
+        urls = (*own.client_urls, url)
+        records = tuple(
+            record._replace(client_urls=urls) if record == own else record for record in member.config.members
+        )
+        driver = member.running
+        driver.member.config = member.config = replace(member.config, members=records)
+        payload = pb.Member(ID=own.id, name=own.name, clientURLs=urls).SerializeToString()
+        driver.member.propose(ops.MEMBER_ATTRIBUTES, payload, _ignore)
+        driver.wake()
+        return driver
+
+    # -- members ----------------------------------------------------------------------------------------------------
+
+    async def add_member(self, *, learner: bool = False) -> int:
+        """Starts one more member, and returns its number. It joins without a vote; unless `learner`, it gets one as soon as it
+        has received the data. If the others listen for clients, so does the new one, on a free port.
+
+        Raises TooManyLearnersError, UnhealthyClusterError, TimeoutError.
+        """
+        first = self._members[await self.wait_leader()]
+        number = len(self._members.all)
+        name = f"m{number}"
+        id = (await self.client().member_add([_peer_url(name)], is_learner=True)).id
+        leading = self._find_leading().member
+        records = tuple(record._replace(name=name) if record.id == id else record for record in leading.members())
+        config = replace(first.config, id=id, members=records, joins_cluster_id=leading.cluster_id)
+        driver = self._members.start(self._members.add(config, MemoryStorage()))
+        async with asyncio.timeout(READY_S):
+            await driver.until(lambda: id in driver.member.membership.seats)
+        if first.ports.opened:
+            await self.listen(number, tls=first.ports.opened[0][1])
+        if not learner:
+            await self.promote(number)
+        return number
+
+    async def promote(self, member: Named) -> None:
+        """Gives a learner a vote, as soon as it has received the data. Raises TimeoutError."""
+        async with asyncio.timeout(READY_S):
+            await promote(self.client(), self._members[member].config.id)
+
+    async def remove_member(self, member: Named) -> None:
+        """Removes a member for good, and stops it. A leader first hands the leadership over.
+
+        Raises ValueError for the only member, NotEnoughStartedMembersError.
+        """
+        found = self._members[member]
+        if len(self) == 1:
+            raise ValueError(f"member {member} is the only one")
+        if self._members[await self.wait_leader()] is found:
+            await self.move_leader()
+        await self.client().member_remove(found.config.id)
+        found.is_removed = True
+        if found.driver is not None:
+            await self._stop(found)
+        found.ports.release()
+
+    async def move_leader(self, member: Named | None = None) -> int:
+        """Transfers the leadership to a member, by default to any other one. Returns its number.
+
+        Raises ValueError if no other member can lead, BadLeaderTransfereeError, RequestTimeoutError.
+        """
+        before = self._members[await self.wait_leader()]
+        if member is None:
+            member = next((each.name for each in self._members if each is not before and _can_lead(each)), None)
+            if member is None:
+                raise ValueError("no other member can lead")
+        await self.client(before.name).move_leader(self._members[member].config.id)
+        return self._members.number(member)
+
+
+class LocalFaults(Faults[int]):
+    _cluster: AsyncCluster
+
+    def __init__(self, cluster: AsyncCluster, members: LocalMembers) -> None:
+        super().__init__(cluster)
+        self._members = members
+
+    async def kill(self, member: Named) -> None:
+        """The same as `stop_member`, which does not hand over the leadership either."""
+        await self._cluster.stop_member(member)
+
+    async def pause(self, member: Named) -> None:
+        """Freezes a member: its connections stay open, but it does not respond until `resume`."""
+        self._members[member].running.pause()
+
+    async def resume(self, member: Named) -> None:
+        """Lets a paused member continue. It gets the messages that have waited."""
+        self._members[member].running.resume()
+
+    def _names(self) -> list[str]:
+        return [member.name for member in self._members]
+
+    def _name(self, member: Named) -> str:
+        return self._members[member].name
+
+    @asynccontextmanager
+    async def _changed_links(self) -> AsyncIterator[Links]:
+        yield self._members.network.links
+
+    def _client(self) -> EmbeddedClient:
+        return self._cluster.client()
+
+
+def _can_lead(member: LocalMember) -> bool:
+    driver = member.driver
+    return driver is not None and not driver.is_paused and not driver.member.is_learner
+
+
+def _find_running(member: LocalMember) -> Driver:
+    if member.driver is None:
+        raise StoppedError
+    return member.driver
+
+
+def _knows_all(member: Member) -> bool:
+    return bool(member.leader) and all(record.name for record in member.members())
+
+
+def _peer_url(name: str) -> str:
+    """The peer URL that identifies a member. Nobody listens there: messages are passed in memory."""
+    return f"http://{name}:2380"
+
+
+def _ignore(applied: Applied) -> None:
+    """Does nothing: a record that could not be replicated now is replicated at the next election."""

@@ -1,0 +1,231 @@
+"""Files and temporary directories that only this user may read, and the list of them.
+
+Everything that writes secrets to a file does it here. The directories are removed even if the process that created them was killed.
+
+Programs in pods have the permissions of their user, so nodes hide what is on the list from them. It contains:
+
+    all files that are written here           added by `open_private_file`
+    all temporary directories                     they are in one directory, so that those of later programs are hidden, too
+    data directories, sockets, files of users     added by `keep_private`
+"""
+
+from __future__ import annotations
+
+import glob
+import hashlib
+import os
+import re
+import shutil
+import stat
+import subprocess
+import sys
+import tempfile
+import time
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from kvcluster.process.file_locks import HAS_FLOCK, flock
+
+PARENT = "kvcluster-{}~"
+"""The directory with all temporary directories of a user. Its name is short, because the path of a unix socket may have only 103 bytes.
+The tilde distinguishes it from directories of users, such as a data directory named kvcluster-data."""
+DRAFT = ".kvcluster-draft"
+"""End of the names of files that are not complete yet. No user would choose it, because old ones are removed."""
+NEW_S = 5.0
+"""Younger files and directories are not removed: the process that creates one may not have locked it yet."""
+LISTED_S = 60.0
+"""How long a path stays on the list although there is no such file: a cluster that is starting may write it later."""
+
+_LIST = "private"
+"""Directory with a link for each path on the list. It is lost when the machine starts again, so programs also add what they read."""
+
+
+def keep_private(path: str | Path) -> None:
+    """Adds a file or directory to the list. Call it before something secret is in there."""
+    path = os.path.abspath(path)
+    if sys.platform != "linux":  # there are no nodes that run programs
+        return
+    with suppress(OSError):  # where nobody can write temporary files, no nodes run either
+        directory = _temporary_dir()
+        if path.startswith(f"{directory}/"):
+            return
+        (directory / _LIST).mkdir(exist_ok=True)
+        entry = directory / _LIST / hashlib.sha256(os.fsencode(path)).hexdigest()
+        try:
+            entry.symlink_to(path)
+        except FileExistsError:
+            os.utime(entry, follow_symlinks=False)
+
+
+def private_paths() -> list[str]:
+    """The list, as absolute paths, without those in others. There may be nothing at some of them."""
+    directory = _temporary_dir()
+    found = [str(directory)]
+    for entry in os.scandir(directory / _LIST) if (directory / _LIST).exists() else ():
+        with suppress(OSError):  # another process has removed it
+            path = os.readlink(entry)
+            if os.path.lexists(path) or entry.stat(follow_symlinks=False).st_mtime > time.time() - LISTED_S:
+                found.append(path)
+            else:
+                os.unlink(entry)
+    kept: list[str] = []
+    for path in sorted(found, key=lambda path: path.split("/")):  # a directory comes directly before what it contains
+        if not kept or not path.startswith(kept[-1] + "/"):
+            kept.append(path)
+    return kept
+
+
+def _temporary_dir() -> Path:
+    """Contains all temporary directories of this user. Raises PermissionError if others could change it."""
+    user = os.geteuid() if hasattr(os, "geteuid") else None
+    directory = Path(tempfile.gettempdir(), PARENT.format("" if user is None else user))
+    directory.mkdir(mode=0o700, exist_ok=True)
+    if user is None:  # Windows, where each user has a directory for temporary files
+        return directory
+    found = directory.lstat()
+    if not stat.S_ISDIR(found.st_mode) or found.st_uid != user or found.st_mode & 0o077:
+        raise PermissionError(f"{directory} belongs to another user, or others can open it; remove it, or set TMPDIR")
+    return directory
+
+
+def drafts_of(path: Path) -> list[Path]:
+    """Where private files are written before they replace `path`. A process that is killed may leave one behind."""
+    return list(path.parent.glob(f".{glob.escape(path.name)}.*{DRAFT}"))
+
+
+@contextmanager
+def open_private_file(path: Path) -> Iterator[BinaryIO]:
+    """Creates a file that only this user may read, with mode 0600 from its first byte, to write and read.
+
+    Others see the old file until the new one is complete. If the block raises an error, the old one stays. If several programs
+    write the same file, it has what the last one has written.
+    """
+    keep_private(path)
+    for abandoned in drafts_of(path):
+        _remove_abandoned(abandoned)
+    descriptor, name = tempfile.mkstemp(DRAFT, f".{path.name}.", path.parent)
+    lock = try_lock(name)
+    try:
+        with open(descriptor, "w+b") as file:
+            yield file
+        os.replace(name, path)
+    except BaseException:
+        Path(name).unlink(missing_ok=True)
+        raise
+    finally:
+        if lock is not None:
+            os.close(lock)
+
+
+def write_private_file(path: Path, data: bytes | str) -> None:
+    """Creates or replaces a file as `open_private_file` does."""
+    with open_private_file(path) as file:
+        file.write(data.encode() if isinstance(data, str) else data)
+
+
+class PrivateDir:
+    """A temporary directory; `with` returns its path. It ends with `cleanup`, at the latest with this process.
+
+    Directories of killed processes are removed, too. A process locks its directories, and the system releases the locks when the process
+    ends. Windows has no such locks, so directories of killed processes stay there.
+    """
+
+    def __init__(self) -> None:
+        while True:
+            with suppress(FileNotFoundError):  # another process has removed the empty directory
+                parent = _temporary_dir()
+                for entry in os.scandir(parent):
+                    if entry.name != _LIST:
+                        _remove_abandoned(Path(entry.path))
+                self.name = tempfile.mkdtemp(prefix="", dir=parent)
+                break
+        self._end = weakref.finalize(self, _end_dir, self.name, try_lock(self.name))
+
+    def __enter__(self) -> str:
+        return self.name
+
+    def __exit__(self, *_: object) -> None:
+        self.cleanup()
+
+    def cleanup(self) -> None:
+        """May be called twice."""
+        self._end()
+
+
+def _end_dir(path: str, lock: int | None) -> None:
+    remove_dir(path)
+    if lock is not None:
+        os.close(lock)
+    with suppress(OSError):  # it contains others
+        os.rmdir(os.path.dirname(path))
+
+
+def remove_dir(path: str | Path) -> bool:
+    """Removes a directory that may contain files of other programs, such as pods. Returns False if some of it cannot be removed.
+
+    Mounts in it are unmounted, so that their contents stay. If that is impossible, nothing is removed.
+    Programs may have made directories read-only, and links to files of the user in them. The permissions of those do not change, as
+    they did by `tempfile.TemporaryDirectory` before Python 3.11.8 and 3.12.1.
+    """
+    mounts = _find_mounts(os.path.realpath(path))
+    if mounts and subprocess.run(["umount", "--lazy", *mounts[::-1]], capture_output=True).returncode:
+        return False
+    shutil.rmtree(path, ignore_errors=True)
+    if os.path.isdir(path) and not os.path.islink(path):
+        for directory, names, _ in os.walk(path):
+            for name in names:
+                if not os.path.islink(inner := os.path.join(directory, name)):
+                    with suppress(OSError):
+                        os.chmod(inner, 0o700)
+        shutil.rmtree(path, ignore_errors=True)
+    return not os.path.lexists(path)
+
+
+def _find_mounts(directory: str) -> list[bytes]:
+    """The paths of the mounts below a directory, the outer ones first. Source of the format: proc_pid_mountinfo(5)."""
+    with suppress(FileNotFoundError), open("/proc/self/mountinfo", "rb") as lines:
+        escaped = [line.split()[4] for line in lines]
+        paths = [re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), path) for path in escaped]
+        return [path for path in paths if path.startswith(os.fsencode(directory) + b"/")]
+    return []
+
+
+def try_lock(path: str | Path) -> int | None:
+    """A descriptor that holds the lock of a file or directory until it is closed; None if another process has the lock.
+
+    The system closes it when this process ends. Raises OSError if the path does not exist, or is a link.
+    """
+    if not HAS_FLOCK:
+        return None
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)
+    try:
+        flock(descriptor)
+    except OSError:
+        os.close(descriptor)
+        return None
+    return descriptor
+
+
+def is_locked(path: Path) -> bool:
+    """Whether a process has the lock of this file, or of the file behind this link. False without a file, and on Windows."""
+    if not HAS_FLOCK or not path.exists():
+        return False
+    lock = try_lock(path.resolve())
+    if lock is not None:
+        os.close(lock)
+    return lock is None
+
+
+def _remove_abandoned(path: Path) -> None:
+    """Removes a file or directory if the process that has created it was killed."""
+    try:
+        if time.time() - path.stat().st_mtime > NEW_S and (lock := try_lock(path)) is not None:
+            try:
+                remove_dir(path) if path.is_dir() else path.unlink()
+            finally:
+                os.close(lock)
+    except OSError:
+        pass  # another process has removed it, or it belongs to another user

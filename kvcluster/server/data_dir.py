@@ -1,0 +1,106 @@
+"""Manages the directory of --data-dir: a member's log, and member.json, which stores the member's identity for a restart.
+
+first start     flags ──▶ configuration ──▶ an empty log, then member.json
+later starts    member.json ──▶ configuration; the flags --initial-… are ignored, as in etcd
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from kvcluster.configuration.config import MEMBER_FILE, ServerConfig
+from kvcluster.errors import ConfigError
+from kvcluster.member import MemberConfig, MemberRecord
+from kvcluster.server.joining import common_fields
+from kvcluster.wal import DamagedLogError, DirFiles, DiskStorage
+
+
+def find_peer_url(directory: Path) -> str:
+    """The peer URL of the member whose data is in the directory; "" if there is none."""
+    try:
+        member = json.loads((directory / MEMBER_FILE).read_bytes())
+        return next((str(urls[0]) for id, _, urls, _ in member["members"] if id == member["id"]), "")
+    except (OSError, ValueError, LookupError, TypeError):
+        return ""
+
+
+class DataDir:
+    """Opens or creates the directory, which no other process can use until `close`."""
+
+    def __init__(self, config: ServerConfig) -> None:
+        """Raises ConfigError if another process uses the directory or it has the data of others, DamagedLogError, OSError."""
+        self._config = config
+        directory = Path(config.data_dir)
+        database = directory / "member" / "snap" / "db"
+        if database.exists():
+            raise ConfigError(
+                f"--data-dir: {directory} has the data of etcd; `kvcluster snapshot restore --skip-hash-check {database}` takes it "
+                "to another directory"
+            )
+        if (directory / "members.json").exists() and not (directory / MEMBER_FILE).exists():
+            raise ConfigError(
+                f"--data-dir: {directory} has the data of a cluster; start it with `kvcluster up --data-dir {directory}`, or name the "
+                "directory of one member in it"
+            )
+        self._files = DirFiles(directory, is_synced=not config.unsafe_no_fsync)
+        self._member: dict[str, Any] = {}
+        if MEMBER_FILE in self._files.names():
+            try:
+                self._member = json.loads(self._files.read(MEMBER_FILE))
+            except ValueError as error:
+                self._files.close()
+                raise DamagedLogError(str(directory.absolute() / MEMBER_FILE), f"is damaged: {error}") from None
+
+    @property
+    def log_id(self) -> int:
+        """A random number that identifies this log to the other members."""
+        return int(self._member["log_id"])
+
+    def find_config(self, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig | None:
+        """The configuration of a member that restarts, perhaps with a new name or client URLs. Returns None for a new member."""
+        if not self._member:
+            return None
+        records = [
+            MemberRecord(id, name, tuple(urls), (), learns) for id, name, urls, learns in self._member["members"]
+        ]
+        own = self._member["id"]
+        members = [
+            record._replace(name=self._config.name, client_urls=client_urls) if record.id == own else record
+            for record in records
+        ]
+        return MemberConfig(
+            id=own,
+            members=tuple(members),
+            joins_cluster_id=self._member["joins_cluster_id"],
+            **common_fields(self._config, incarnation),
+        )
+
+    def open_log(self, member: MemberConfig) -> DiskStorage:
+        """Opens the log, or creates it for a new member. Raises DamagedLogError, ConfigError, OSError."""
+        voters = [] if member.joins_cluster_id else [record.id for record in member.members]
+        is_new = not self._member
+        try:
+            log = DiskStorage(self._files, voters, snapshot_entries=member.snapshot_entries, must_exist=not is_new)
+            if is_new and log.initial_state()[0].term:
+                raise DamagedLogError(MEMBER_FILE, "is missing")
+        except DamagedLogError as error:
+            path = Path(self._config.data_dir).absolute() / error.name
+            raise DamagedLogError(str(path), error.problem) from None
+        if is_new:
+            self._member = {
+                "id": member.id,
+                "joins_cluster_id": member.joins_cluster_id,
+                "log_id": member.incarnation,
+                "members": [[record.id, record.name, record.peer_urls, record.is_learner] for record in member.members],
+            }
+            self._files.write(MEMBER_FILE, [json.dumps(self._member, indent=2).encode()])
+        return log
+
+    def rename(self, path: Path) -> None:
+        """Moves the directory, to a name of the same parent. Raises OSError."""
+        self._files.rename(path)
+
+    def close(self) -> None:
+        self._files.close()

@@ -1,0 +1,107 @@
+"""Protects the HTTP/1.1 port from web pages: any page in a browser on this machine can send requests to 127.0.0.1.
+
+Origin    pages of other origins are rejected unless --cors allows them: they could write even without reading the responses.
+          A page's own name that points at this server counts as another origin, on every address.
+Host      on a loopback address only names of this machine, advertised names and those in --host-whitelist are accepted.
+          Otherwise a page could point its own domain name at 127.0.0.1 (DNS rebinding). TLS prevents that by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+
+def host_names(urls: Iterable[str]) -> tuple[str, ...]:
+    """The host names of URLs, for PageRules.advertised_hosts."""
+    return tuple(name for name in (urlsplit(url).hostname for url in urls) if name)
+
+
+class PageRules(NamedTuple):
+    """cors: origins whose pages may send requests ("*": all). host_whitelist: names accepted in the Host header of plaintext
+    requests ("*": any; empty: any, except on a loopback address). advertised_hosts: names that are also accepted there."""
+
+    cors: tuple[str, ...] = ()
+    host_whitelist: tuple[str, ...] = ()
+    advertised_hosts: tuple[str, ...] = ()
+
+    def reject(self, request: Any) -> tuple[int, str] | None:
+        """(status, text) to reject the request with, or None."""
+        return self._reject_host(request) or self._reject_origin(request)
+
+    def _reject_host(self, request: Any) -> tuple[int, str] | None:
+        """(status, text) to reject the request with, or None if the Host header is acceptable."""
+        known = self.host_whitelist
+        host = _host_of(request.headers.get("Host", ""))
+        if "*" in known or host in known or not host or request.secure:
+            return None
+        is_local = _is_loopback(_address_of(request))
+        if is_local and (host == "localhost" or _is_loopback(host) or host in self.advertised_hosts):
+            return None
+        if known:  # the status that etcd uses
+            return 421, f'the Host "{host}" is not in --host-whitelist'
+        if is_local:
+            return 403, f'the Host "{host}" is not a name of this machine; to accept it, add it to --host-whitelist'
+        return None
+
+    def _reject_origin(self, request: Any) -> tuple[int, str] | None:
+        """(status, text) to reject the request with, or None if it does not come from a web page, or if --cors allows it."""
+        origin = request.headers.get("Origin")
+        allowed = self.cors
+        if origin is None or "*" in allowed or origin in allowed:
+            return None
+        if origin == _own_origin(request) and self._is_own_name(request):
+            return None
+        return 403, f'requests from pages of the origin "{origin}" are rejected; --cors sets the allowed origins'
+
+    def _is_own_name(self, request: Any) -> bool:
+        """Whether the Host is this server's address or one of its names, and not the name of a page that points here."""
+        host, known = _host_of(request.headers.get("Host", "")), self.host_whitelist
+        names = (*known, *self.advertised_hosts, "localhost")
+        return request.secure or "*" in known or host in names or _find_address(host) is not None
+
+    def cors_headers(self, request: Any) -> dict[str, str]:
+        """The headers that allow a browser to show the response to a page."""
+        origins = self.cors
+        if not origins:
+            return {}
+        origin = "*" if "*" in origins else request.headers.get("Origin", "")
+        if origin != "*" and origin not in origins:
+            return {}
+        return {
+            "Access-Control-Allow-Methods": "POST, GET, OPTIONS, PUT, DELETE",
+            "Access-Control-Allow-Origin": origin,
+            "Access-Control-Allow-Headers": "accept, content-type, authorization",
+        }
+
+
+def _own_origin(request: Any) -> str:
+    return f"{request.scheme}://{request.headers.get('Host', '')}"
+
+
+def _host_of(header: str) -> str:
+    """ "localhost:2379" → "localhost", "[::1]:2379" → "::1"."""
+    if header.startswith("["):
+        return header[1:].partition("]")[0].lower()
+    return header.partition(":")[0].lower()
+
+
+def _address_of(request: Any) -> str:
+    """The server's address of a connection; empty for a unix socket."""
+    name = None if request.transport is None else request.transport.get_extra_info("sockname")
+    return str(name[0]) if isinstance(name, tuple) else ""
+
+
+def _find_address(host: str) -> IPv4Address | IPv6Address | None:
+    """The IP address that the text is, or None for a name."""
+    try:
+        return ip_address(host.removeprefix("::ffff:"))  # an IPv6 socket shows IPv4 clients with this prefix
+    except ValueError:
+        return None
+
+
+def _is_loopback(host: str) -> bool:
+    address = _find_address(host)
+    return address is not None and address.is_loopback

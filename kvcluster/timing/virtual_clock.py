@@ -1,0 +1,350 @@
+"""A clock with timers whose time can be moved, for everything that runs in one event loop.
+
+    async def main(clock):
+        clock.call_later(300, evict)            # runs after 300 s of the clock's time
+        await clock.advance(600)                # runs every timer of these 600 s in order, each with all of its consequences
+
+    clock = VirtualClock("manual")
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:    # the loop tells the clock when it has nothing to do
+        runner.run(main(clock))
+
+    mode        passes by itself      waits that are skipped when nothing else is left to do
+    "real"      yes                   none
+    "manual"    no                    of work, up to SHORT_S; otherwise no pod could start
+    "auto"      yes                   of work; before a long one, clients have QUIET_S to act
+
+There are two kinds of timers. Work is something to do later, such as a retry or an eviction. Routine repeats for ever or is far
+in the future, such as heartbeats and schedules; its timers are created with `clock.routine`, and the clock never skips to them.
+
+Sockets, requests and raft keep the real time: moving the clock breaks no connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import selectors
+import time
+from collections.abc import Callable
+from typing import Any, Literal, Protocol
+
+TimeMode = Literal["real", "manual", "auto"]
+TIME_MODES = ("real", "manual", "auto")
+SHORT_S = 1.0
+QUIET_S = 0.01
+MIN_PURGE = 64
+"""Cancelled timers are removed from a heap whenever it has doubled, and has at least so many."""
+LAST_S = 253_402_300_799.0
+"""The end of the year 9999, in seconds since the epoch: Kubernetes' timestamps have four digits for the year."""
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """Calls `when_idle` when no callback is ready and no socket has data. It returns whether it has scheduled something.
+
+    traffic: how often sockets had data.
+    """
+
+    def __init__(self, when_idle: Callable[[], bool]) -> None:
+        self.when_idle = when_idle
+        self.traffic = 0
+        super().__init__(_Selector(self))
+
+
+class _Selector(selectors.DefaultSelector):
+    def __init__(self, loop: _Loop) -> None:
+        super().__init__()
+        self._loop = loop
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        """timeout: 0 if callbacks are ready; a longer one, or None, if the loop has nothing to do until then."""
+        found = super().select(0)
+        if not found and (timeout is None or timeout > 0):
+            if self._loop.when_idle():
+                return []
+            found = super().select(timeout)
+        self._loop.traffic += bool(found)
+        return found
+
+
+class Follower(Protocol):
+    """Something else that follows the clock's time, such as the leases of a store."""
+
+    def next_due_s(self) -> float | None:
+        """Seconds until the next event of the follower, in the clock's time; None if none is planned."""
+
+    def catch_up(self) -> None:
+        """Called after the clock was moved."""
+
+
+class _Timer:
+    __slots__ = ("args", "callback", "is_cancelled")
+
+    def __init__(self, callback: Callable[..., object], args: tuple[Any, ...]) -> None:
+        self.callback = callback
+        self.args = args
+        self.is_cancelled = False
+
+    def cancel(self) -> None:
+        """Releases the callback at once, because the timer may stay in its heap for long."""
+        self.is_cancelled = True
+        self.callback, self.args = _do_nothing, ()
+
+    def run(self) -> None:
+        """Called by the loop soon after the timer is due; it may have been cancelled in between."""
+        self.callback(*self.args)
+
+
+def _do_nothing() -> None:
+    """The callback of a cancelled timer."""
+
+
+_Heap = list[tuple[float, int, _Timer]]
+
+
+class _Timers:
+    """One kind of timers of a clock."""
+
+    def __init__(self, clock: VirtualClock) -> None:
+        self._clock = clock
+        self.heap: _Heap = []
+        self._purge_at = MIN_PURGE
+
+    @property
+    def routine(self) -> _Timers:
+        """The same clock, for timers that nobody waits for."""
+        return self._clock.routine_timers
+
+    def now_s(self) -> float:
+        return self._clock.now_s()
+
+    def monotonic_s(self) -> float:
+        return self._clock.monotonic_s()
+
+    def call_later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> _Timer:
+        if len(self.heap) >= self._purge_at:
+            self._purge()
+        timer = _Timer(callback, args)
+        self._clock.push(self.heap, delay_s, timer)
+        return timer
+
+    def _purge(self) -> None:
+        """Removes cancelled timers. While the time stands still, those behind a pending one would pile up."""
+        self.heap[:] = [entry for entry in self.heap if not entry[2].is_cancelled]
+        heapq.heapify(self.heap)
+        self._purge_at = max(2 * len(self.heap), MIN_PURGE)
+
+    async def sleep(self, delay_s: float) -> None:
+        if delay_s <= 0:
+            await asyncio.sleep(0)
+            return
+        woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        timer = self.call_later(delay_s, _wake, woken)
+        try:
+            await woken
+        finally:
+            timer.cancel()
+
+    def next_due_s(self) -> float | None:
+        """The time of the earliest timer, on the clock; None if there is none."""
+        while self.heap and self.heap[0][2].is_cancelled:
+            heapq.heappop(self.heap)
+        return self.heap[0][0] if self.heap else None
+
+
+class VirtualClock(_Timers):
+    """A TimerClock for everything in one event loop. Timers that are created with the clock itself are work; see the module.
+
+    start_s: the time at the beginning, in seconds since the epoch; None: the system's. Raises ValueError for an unknown mode.
+    """
+
+    def __init__(self, mode: TimeMode = "real", start_s: float | None = None) -> None:
+        if mode not in TIME_MODES:
+            raise ValueError(f"time is {mode!r}; it must be one of: {', '.join(TIME_MODES)}")
+        super().__init__(self)
+        self.routine_timers = _Timers(self)
+        self.mode = mode
+        self._loop: _Loop | None = None
+        self._flows = mode != "manual"
+        self._skips_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
+        self._epoch_s = time.time() if start_s is None else start_s
+        self._moved_s = 0.0  # how far the clock was moved
+        self._began_s = 0.0
+        self._sequence = 0
+        self._alarm: asyncio.TimerHandle | None = None
+        self._followers: list[Follower] = []
+        self._target_s: float | None = None
+        self._advancing: asyncio.Future[None] | None = None
+        self._settling: list[asyncio.Future[None]] = []
+        self._quiet_check: asyncio.TimerHandle | None = None
+        self._quiet_traffic = -1  # what `loop.traffic` was when there had been none for QUIET_S
+
+    def new_event_loop(self) -> asyncio.AbstractEventLoop:
+        """The one event loop in which this clock can be used."""
+        self._loop = _Loop(self._idle)
+        self._began_s = self._loop.time()
+        return self._loop
+
+    @property
+    def loop(self) -> _Loop:
+        if self._loop is None:
+            raise RuntimeError("the clock needs an event loop that it has made: use new_event_loop")
+        return self._loop
+
+    # -- reading and timers ---------------------------------------------------------------------------------------------
+
+    def now_s(self) -> float:
+        """The time of the clock, in seconds since the epoch."""
+        return self._epoch_s + self.monotonic_s()
+
+    def monotonic_s(self) -> float:
+        return self._moved_s + (self.loop.time() - self._began_s if self._flows else 0.0)
+
+    def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
+        """Called by `call_later`."""
+        self._sequence += 1
+        due_s = self.monotonic_s() + max(delay_s, 0.0)
+        heapq.heappush(heap, (due_s, self._sequence, timer))
+        if self._flows and heap[0][2] is timer:
+            self._set_alarm()
+
+    def follow(self, follower: Follower) -> None:
+        """Tells the follower whenever the clock is moved, until `unfollow`."""
+        self._followers.append(follower)
+
+    def unfollow(self, follower: Follower) -> None:
+        self._followers.remove(follower)
+
+    def _set_alarm(self) -> None:
+        due_s = _earliest(self.next_due_s(), self.routine_timers.next_due_s())
+        if self._alarm is not None:
+            self._alarm.cancel()
+            self._alarm = None
+        if due_s is not None:
+            self._alarm = self.loop.call_later(max(due_s - self.monotonic_s(), 0.0), self._ring)
+
+    def _ring(self) -> None:
+        self._alarm = None
+        self._run_due()
+        self._set_alarm()
+
+    def _run_due(self) -> None:
+        """Runs the timers that are due, both kinds in the order of their times."""
+        now_s = self.monotonic_s()
+        while True:
+            due_s = _earliest(self.next_due_s(), self.routine_timers.next_due_s())
+            if due_s is None or due_s > now_s:
+                return
+            heap = self.heap if self.heap and self.heap[0][0] == due_s else self.routine_timers.heap
+            self.loop.call_soon(heapq.heappop(heap)[2].run)
+
+    # -- moving ---------------------------------------------------------------------------------------------------------
+
+    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0) -> None:
+        """Moves the time forward, by the sum of seconds, minutes and hours.
+
+        Every timer on the way runs at its own time, and the next one when nothing is left to do.
+
+        The loop serves others meanwhile. If this call is cancelled, the time stays where it is then. Raises ValueError for a
+        negative time and for one after the year 9999, RuntimeError while another `advance` runs and after `stop_advancing`.
+        """
+        seconds += 60 * minutes + 3600 * hours
+        if seconds < 0:
+            raise ValueError(f"the time cannot be moved by {seconds} s: it does not go back")
+        if not self.now_s() + seconds <= LAST_S:  # also true for NaN
+            raise ValueError(f"the time cannot be moved by {seconds} s: it ends with the year 9999")
+        if self._advancing is not None:
+            raise RuntimeError("the time is being moved already")
+        self._target_s = self.monotonic_s() + seconds
+        self._advancing = self.loop.create_future()
+        try:
+            await self._advancing
+        finally:
+            self._advancing = self._target_s = None
+
+    def stop_advancing(self, why: str) -> None:
+        """Ends an `advance` that is running, which raises RuntimeError with this text. Does nothing if there is none."""
+        if self._advancing is not None and not self._advancing.done():
+            self._advancing.set_exception(RuntimeError(why))
+
+    async def settle(self) -> None:
+        """Returns when nothing is left to do: no callback is ready, no socket has data, and no work waits for its time.
+
+        "manual": work that waits longer than SHORT_S does not count, because only `advance` lets it happen. "real": waits until
+        the time has come.
+        """
+        settled: asyncio.Future[None] = self.loop.create_future()
+        self._settling.append(settled)
+        await settled
+
+    def _idle(self) -> bool:
+        """Called by the loop when it has nothing to do. Returns True if there is something to do now."""
+        now_s, work_s = self.monotonic_s(), self.next_due_s()
+        if self._advancing is not None and self._target_s is not None and not self._advancing.done():
+            due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
+            if due_s is not None and due_s <= self._target_s:
+                self._move(due_s - now_s)
+            else:
+                self._move(self._target_s - now_s)
+                self._advancing.set_result(None)
+            return True
+        if work_s is not None and work_s - now_s <= self._skips_s:
+            if work_s - now_s <= SHORT_S or self._quiet_traffic == self.loop.traffic:
+                due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
+                assert due_s is not None
+                self._move(due_s - now_s)  # routine on the way runs at its own time
+                return True
+            if self._quiet_check is None:
+                self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.traffic)
+                return True  # so that the loop takes this timer into account
+            return False
+        if self._settling and (work_s is None or not self._flows):
+            settling, self._settling = self._settling, []
+            for settled in settling:
+                _wake(settled)
+            return True
+        return False
+
+    def _end_quiet_check(self, traffic: int) -> None:
+        """QUIET_S have passed since there were `traffic` messages; the loop calls `_idle` again."""
+        self._quiet_check = None
+        self._quiet_traffic = traffic
+
+    def _followers_due(self, now_s: float) -> list[float]:
+        due = [follower.next_due_s() for follower in self._followers]
+        return [now_s + max(seconds, 0.0) for seconds in due if seconds is not None]
+
+    def _move(self, seconds: float) -> None:
+        self._moved_s += max(seconds, 0.0)
+        for follower in self._followers:
+            follower.catch_up()
+        self._run_due()
+        if self._flows:
+            self._set_alarm()
+
+
+Time = TimeMode | VirtualClock
+
+
+def build_clock(time: Time) -> VirtualClock:
+    """For a cluster that has an event loop of its own. Raises ValueError for an unknown mode."""
+    return time if isinstance(time, VirtualClock) else VirtualClock(time)
+
+
+def find_clock(time: Time) -> VirtualClock | None:
+    """For a cluster in its caller's event loop; None: real time. Raises ValueError for a mode that needs another loop."""
+    if isinstance(time, VirtualClock):
+        return time
+    if VirtualClock(time).mode != "real":
+        raise ValueError(
+            f"time {time!r} needs an event loop of its own: use LocalCluster or Cluster, or pass a VirtualClock"
+        )
+    return None
+
+
+def _earliest(*times_s: float | None) -> float | None:
+    return min((time_s for time_s in times_s if time_s is not None), default=None)
+
+
+def _wake(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

@@ -1,0 +1,226 @@
+"""The files of one directory: the operations that a durable log needs, and their implementation on the operating system."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol
+
+from kvcluster.errors import ConfigError
+from kvcluster.process.file_locks import acquire_lock_file
+
+if sys.platform == "darwin":
+    import fcntl
+
+_UNFINISHED = ".unfinished"
+_WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
+"""Without O_BINARY, Windows would translate line ends."""
+
+AHEAD_BYTES = 256 << 10
+"""Zeros are written ahead of the log, so that most syncs write only data: a file that grows needs a commit of the file system's
+journal as well, which takes as long again."""
+
+
+class _Appended:
+    """An open file. `end`: the end of its data, where `descriptor` is positioned. `zeros_end`: the end of the zeros after it."""
+
+    __slots__ = ("descriptor", "end", "zeros_end")
+
+    def __init__(self, path: Path) -> None:
+        self.descriptor = os.open(path, _WRITE | os.O_CREAT, 0o600)
+        self.end = self.zeros_end = os.lseek(self.descriptor, 0, os.SEEK_END)
+
+
+class Files(Protocol):
+    """Files by name. Every method may raise OSError.
+
+    After a crash, a file that was appended to has any length between that at its last `sync` and the newest one, and any 512-byte
+    sectors of the new part may contain zeros instead of what was written. Whole sectors of zeros may follow. Everything else is
+    durable when the method returns.
+    """
+
+    def names(self) -> list[str]:
+        """The names of all files, sorted."""
+
+    def read(self, name: str) -> bytes: ...
+
+    def append(self, name: str, data: bytes) -> None:
+        """Adds data at the end of a file; creates the file if there is none. If it raises, part of the data may be there."""
+
+    def sync(self, name: str) -> None:
+        """Makes everything appended to a file durable. If it raises, nothing is known about that data: the system may have
+        dropped it, and a second `sync` would succeed without it."""
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        """Creates or replaces a file as a whole: after a crash there is the old or the new one."""
+
+    def overwrite(self, name: str, data: bytes) -> None:
+        """Replaces the beginning of a file that `write` has created: less than a sector, without waiting for the disk. After a
+        crash there is any of the contents since that `write`."""
+
+    def rewrite(self, name: str, data: bytes) -> None:
+        """Writes the beginning of a file, as it was read, in its place again, and cuts off the rest. This needs no space."""
+
+    def truncate(self, name: str, size_bytes: int) -> None:
+        """Cuts off the end of a file, and zeros that follow its data."""
+
+    def remove(self, name: str) -> None: ...
+
+
+def _keep_private(directory: Path) -> None:
+    from kvcluster.process.private_dir import (
+        keep_private,  # here, because a member in memory starts faster without it
+    )
+
+    keep_private(directory)
+
+
+class DirFiles:
+    """The files of a directory of the operating system. Only one process at a time can open a directory.
+
+    is_synced: False leaves it to the system when data reaches the disk. A crash of the system may then damage the files, one of
+    the process does not.
+    """
+
+    def __init__(self, directory: Path, *, is_synced: bool = True) -> None:
+        """Creates the directory if there is none. Raises ConfigError if another process uses it, OSError."""
+        self._directory = directory
+        self._sync = _sync if is_synced else _do_not_sync
+        new = [path for path in (directory, *directory.parents) if not path.exists()]
+        _keep_private(directory)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for path in new:
+            self._sync_name(path)
+        self._appended: dict[str, _Appended] = {}
+        try:
+            self._unlock = acquire_lock_file(directory / "lock")
+        except BlockingIOError:
+            raise ConfigError(
+                f"{directory} is in use by another process; every member needs its own data directory"
+            ) from None
+        for unfinished in directory.glob(f"*{_UNFINISHED}"):
+            unfinished.unlink()
+
+    def close(self) -> None:
+        """Closes the files, and unlocks the directory for other processes."""
+        for name in list(self._appended):
+            self._forget(name)
+        self._unlock()
+
+    def rename(self, directory: Path) -> None:
+        """Moves the directory, to a name of the same parent."""
+        _keep_private(directory)
+        self._directory = self._directory.replace(directory)
+        self._sync_name(directory)
+
+    def names(self) -> list[str]:
+        return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())
+
+    def read(self, name: str) -> bytes:
+        return (self._directory / name).read_bytes()
+
+    def append(self, name: str, data: bytes) -> None:
+        file = self._appended.get(name)
+        if file is None:
+            path = self._directory / name
+            is_new = not path.exists()
+            file = self._appended[name] = _Appended(path)
+            if is_new:
+                self._sync_dir()
+        end = file.end + len(data)
+        if end <= file.zeros_end:
+            _write_all(file.descriptor, data)
+        else:
+            _write_all(file.descriptor, data + bytes(AHEAD_BYTES))
+            os.lseek(file.descriptor, end, os.SEEK_SET)
+            file.zeros_end = end + AHEAD_BYTES
+        file.end = end
+
+    def sync(self, name: str) -> None:
+        self._sync(self._appended[name].descriptor)
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        self._forget(name)
+        path = self._directory / name
+        unfinished = self._directory / f"{name}{_UNFINISHED}"
+        descriptor = os.open(unfinished, _WRITE | os.O_CREAT | os.O_TRUNC, 0o600)
+        try:
+            for chunk in chunks:
+                _write_all(descriptor, chunk)
+            self._sync(descriptor)
+        except OSError:
+            unfinished.unlink()
+            raise
+        finally:
+            os.close(descriptor)
+        unfinished.replace(path)
+        self._sync_dir()
+
+    def overwrite(self, name: str, data: bytes) -> None:
+        file = self._appended.get(name)
+        if file is None:
+            file = self._appended[name] = _Appended(self._directory / name)
+        os.lseek(file.descriptor, 0, os.SEEK_SET)
+        _write_all(file.descriptor, data)
+
+    def rewrite(self, name: str, data: bytes) -> None:
+        self._forget(name)
+        with open(self._directory / name, "r+b", buffering=0) as file:
+            _write_all(file.fileno(), data)
+            file.truncate()
+            self._sync(file.fileno())
+
+    def truncate(self, name: str, size_bytes: int) -> None:
+        self._forget(name)
+        with open(self._directory / name, "r+b") as file:
+            file.truncate(size_bytes)
+            self._sync(file.fileno())
+
+    def remove(self, name: str) -> None:
+        self._forget(name)
+        (self._directory / name).unlink()
+        self._sync_dir()
+
+    def _forget(self, name: str) -> None:
+        if name in self._appended:
+            os.close(self._appended.pop(name).descriptor)
+
+    def _sync_name(self, directory: Path) -> None:
+        """Makes the name of a directory durable, if this user may read the one above it."""
+        with suppress(PermissionError):
+            self._sync_dir(directory.parent)
+
+    def _sync_dir(self, directory: Path | None = None) -> None:
+        """Makes the names in a directory durable, by default in this one."""
+        if not hasattr(os, "O_DIRECTORY"):  # Windows cannot open directories
+            return
+        descriptor = os.open(directory or self._directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            self._sync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def _write_all(descriptor: int, data: bytes) -> None:
+    """Writes all of `data`. The system may write less at once, for example just before the disk is full."""
+    written = os.write(descriptor, data)
+    while written < len(data):
+        data = data[written:]
+        written = os.write(descriptor, data)
+
+
+def _do_not_sync(descriptor: int) -> None:
+    pass
+
+
+def _sync(descriptor: int) -> None:
+    """Makes a file durable, in the most reliable way that the system offers."""
+    if sys.platform == "darwin":
+        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # fsync leaves the data in the drive's own memory there
+    elif hasattr(os, "fdatasync"):
+        os.fdatasync(descriptor)
+    else:
+        os.fsync(descriptor)

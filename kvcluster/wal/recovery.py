@@ -1,0 +1,154 @@
+"""Reads the files of a log after a restart, and detects what is missing or damaged.
+
+The result is the newest snapshot whose entry is in the log, and the entries. A snapshot file that was written just before a
+crash, and whose entry is not in the log yet, is kept until there is a newer one. An incomplete end of the log is removed if it
+was never synced.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Sequence
+
+from kvcluster.errors import ConfigError
+from kvcluster.raft import Entry, HardState, Snapshot, decode_snapshot
+from kvcluster.wal.files import Files
+from kvcluster.wal.frames import DamagedLogError, decode_frames
+from kvcluster.wal.records import Position, decode_changes, decode_head
+
+SYNCED = "synced"
+CHECKSUM_BYTES = 4
+"""Size of the checksum before the data of a snapshot file."""
+
+_SEGMENT_NAME = re.compile(r"(\d{8,})\.log")  # the directory may contain other logs and snapshots
+_SNAPSHOT_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snapshot")
+_SYNCED_TEXT = re.compile(rb"(\d{8,})\.log (\d{12})\n")
+
+
+def segment_name(number: int) -> str:
+    return f"{number:08}.log"
+
+
+def snapshot_name(position: Position) -> str:
+    return f"{position.index:016x}-{position.term:016x}.snapshot"
+
+
+def synced_text(number: int, size_bytes: int) -> bytes:
+    """The content of the file `synced`: the newest segment, and its size. Always has the same length."""
+    return f"{segment_name(number)} {size_bytes:012}\n".encode()
+
+
+class Recovery:
+    """What the files contain.
+
+    hard_state                     the last one
+    previous, entries              the log, and the entry before it
+    segments                       the number of each, and the index before its first entry
+    size_bytes, total_bytes        size of the newest segment, and of all
+    snapshot, snapshot_bytes       the newest one that belongs to the log
+    saved, newest_saved            the positions of all snapshot files, and that of `snapshot`
+    """
+
+    def __init__(self, files: Files, names: Sequence[str], *, must_exist: bool) -> None:
+        """names: of all files. must_exist: whether a log was created here before.
+
+        Raises DamagedLogError, ConfigError, OSError.
+        """
+        self._files = files
+        self.hard_state = HardState()
+        self.previous = Position(0, 0)
+        self.entries: list[Entry] = []
+        self.segments: list[tuple[int, int]] = []
+        self.size_bytes = self.total_bytes = self.snapshot_bytes = 0
+        self.snapshot: Snapshot | None = None
+        segments = [int(name[1]) for name in map(_SEGMENT_NAME.fullmatch, names) if name]
+        found = [name for name in map(_SNAPSHOT_NAME.fullmatch, names) if name]
+        self.saved = [Position(int(name[1], 16), int(name[2], 16)) for name in found]
+        self.newest_saved = Position(0, 0)
+        synced = (0, 0)
+        if SYNCED in names:
+            synced = self._read_synced()
+        elif must_exist or segments or self.saved:
+            raise DamagedLogError(SYNCED, "is missing")
+        else:
+            files.write(SYNCED, [synced_text(0, 0)])
+        if synced[0] > max(segments, default=0):
+            raise DamagedLogError(segment_name(synced[0]), "is missing")
+        for number in segments:
+            self._read_segment(number, synced, is_last=number == segments[-1])
+        self._read_snapshot()
+
+    @property
+    def end(self) -> Position:
+        """The last entry."""
+        return Position(self.entries[-1].index, self.entries[-1].term) if self.entries else self.previous
+
+    def _read_synced(self) -> tuple[int, int]:
+        """Returns up to where the log must be complete: the number of a segment, and its size."""
+        found = _SYNCED_TEXT.fullmatch(self._files.read(SYNCED))
+        if found is None:
+            raise DamagedLogError(SYNCED, "is damaged: it does not contain the position in the log")
+        return int(found[1]), int(found[2])
+
+    def _read_segment(self, number: int, synced: tuple[int, int], *, is_last: bool) -> None:
+        name = segment_name(number)
+        if self.segments and number != self.segments[-1][0] + 1:
+            raise DamagedLogError(segment_name(self.segments[-1][0] + 1), "is missing")
+        data = self._files.read(name)
+        payloads, size = decode_frames(data, name, number, is_last=is_last)
+        if number == synced[0] and size < synced[1]:
+            raise DamagedLogError(
+                name, f"has lost its end: {synced[1]} bytes were written, and only {size} are readable"
+            )
+        if not payloads:
+            if not is_last:
+                raise DamagedLogError(name, "is empty")
+            self._files.remove(name)  # begun just before a crash
+            return
+        if is_last:  # it need not be durable: the process may have ended before its fsync, or that has failed
+            self._files.rewrite(name, data[:size])
+        try:
+            previous, payloads[0] = decode_head(payloads[0])
+        except ValueError as error:
+            raise ConfigError(f"{name}: {error}") from None
+        if self._has(previous):
+            del self.entries[previous.index - self.previous.index :]
+        else:
+            self.previous, self.entries = previous, []
+        for payload in payloads:
+            self.hard_state, entries = decode_changes(payload, self.end.index + 1)
+            self.entries += entries
+        self.segments.append((number, previous.index))
+        self.size_bytes = size
+        self.total_bytes += size
+
+    def _read_snapshot(self) -> None:
+        usable = [position for position in self.saved if self._has(position)]
+        if usable:
+            self.newest_saved = usable[-1]
+            name = snapshot_name(usable[-1])
+            data = self._files.read(name)
+            self.snapshot, self.snapshot_bytes = find_snapshot(data), len(data)
+            if self.snapshot is None:
+                raise DamagedLogError(name, "is damaged: the data does not match its checksum")
+        elif self.previous.index:
+            raise DamagedLogError(
+                segment_name(self.segments[0][0]),
+                f"begins after entry {self.previous.index}, and the snapshot of what is before it is missing",
+            )
+
+    def _has(self, position: Position) -> bool:
+        """Whether the log contains this entry, or begins after it."""
+        at = position.index - self.previous.index
+        if not 0 < at <= len(self.entries):
+            return position == self.previous
+        return self.entries[at - 1].term == position.term
+
+
+def find_snapshot(data: bytes) -> Snapshot | None:
+    """The snapshot in a snapshot file; None if that is damaged, or another kind of file."""
+    checksum = zlib.crc32(memoryview(data)[CHECKSUM_BYTES:])
+    if len(data) <= CHECKSUM_BYTES or checksum.to_bytes(CHECKSUM_BYTES, "little") != data[:CHECKSUM_BYTES]:
+        return None
+    return decode_snapshot(data, CHECKSUM_BYTES)

@@ -1,0 +1,70 @@
+"""Who can open the page that shows a cluster."""
+
+from __future__ import annotations
+
+import http.client
+import json
+from urllib.parse import urlsplit
+from urllib.request import urlopen
+
+import pytest
+
+from apiserver.cluster import AsyncLocalCluster, LocalCluster
+from apiserver.protocols.forwarding import POD_CLIENTS
+from tests.waiting import WAIT_S
+
+JSON = {"Content-Type": "application/json"}
+DELETE = json.dumps({"key": "ConfigMap/default/kube-root-ca.crt", "label": "Delete"})
+
+
+@pytest.fixture(scope="module")
+def running():
+    with LocalCluster(nodes=0) as kube:
+        yield kube
+
+
+@pytest.fixture(scope="module")
+def url(running: LocalCluster):
+    return running._call(AsyncLocalCluster.page, running._inner)
+
+
+def send(url: str, path: str = "", body: str | None = None, client: str = "127.0.0.1", **headers: str) -> int:
+    """Returns the status. client: the address from which the request comes."""
+    parts = urlsplit(url)
+    connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=WAIT_S, source_address=(client, 0))
+    connection.request("GET" if body is None else "POST", parts.path + path, body, headers)
+    status = connection.getresponse().status
+    connection.close()
+    return status
+
+
+def test_the_address_is_enough(url: str):
+    assert send(url) == send(url, "page.css") == send(url, "details?key=scheduler") == 200
+    assert send(url, "missing.js") == send(url, "../answers.py") == 404
+
+
+@pytest.mark.parametrize(
+    "request_of",
+    [
+        lambda url: send(url.replace(urlsplit(url).path, "/guess/")),
+        lambda url: send(url, client=str(POD_CLIENTS[1])),
+        lambda url: send(url, Host="rebound.example.com"),
+    ],
+    ids=["without the secret", "from a pod", "from another site whose domain points here"],
+)
+def test_others_are_rejected(url: str, request_of):
+    assert request_of(url) == 403
+
+
+def test_the_server_gives_signs_of_life_while_it_reads_the_cluster(running: LocalCluster, url: str):
+    """Otherwise the page would ask again and again, and never see a large cluster."""
+    with (
+        running.hang(user_agent="page", verb="watch", resource="pods"),
+        urlopen(f"{url}story", timeout=WAIT_S) as lines,
+    ):
+        assert next(lines) == b"{}\n"
+
+
+def test_forms_of_other_sites_change_nothing(url: str):
+    assert send(url, "act", DELETE, **{"Content-Type": "text/plain"}) == 404
+    assert send(url, "act", DELETE, **JSON) == 400

@@ -1,0 +1,62 @@
+"""An API server that records requests and injects faults, and clients that use it over HTTP."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack
+from typing import Any
+
+import pytest
+
+from apiserver.client import Client, HttpTransport
+from apiserver.config import ApiServerConfig
+from apiserver.server import ApiServer
+from apiserver.server.fault_injection import Faults, Journal, Traffic
+from kvcluster import AsyncCluster
+from tests.apiserver.servers import running
+from tests.clocks import ManualTimerClock
+
+
+def config_map(name: str, **data: str) -> dict[str, Any]:
+    return {"metadata": {"name": name, "namespace": "default"}, "data": data}
+
+
+@pytest.fixture
+async def server(clock: ManualTimerClock) -> AsyncIterator[ApiServer]:
+    async with AsyncCluster(members=1) as store, running(ApiServer(ApiServerConfig(), store.client(), clock)) as server:
+        yield server
+
+
+@pytest.fixture
+async def traffic(server: ApiServer, clock: ManualTimerClock) -> AsyncIterator[Traffic]:
+    traffic = Traffic(server, clock)
+    yield traffic
+    traffic.detach()
+
+
+@pytest.fixture
+def faults(traffic: Traffic) -> Faults:
+    return traffic.faults
+
+
+@pytest.fixture
+def requests(traffic: Traffic) -> Journal:
+    return traffic.requests
+
+
+@pytest.fixture
+async def connect(server: ApiServer, clock: ManualTimerClock) -> AsyncIterator[Callable[[str], Client]]:
+    """`connect(user_agent)` returns a client with its own connections."""
+    async with AsyncExitStack() as stack:
+
+        def new_client(user_agent: str = "tester/1.0") -> Client:
+            transport = HttpTransport(server.url)
+            stack.push_async_callback(transport.close)
+            return Client(transport, clock=clock, user_agent=user_agent)
+
+        yield new_client
+
+
+@pytest.fixture
+def client(connect: Callable[[str], Client]) -> Client:
+    return connect("tester/1.0")

@@ -1,0 +1,105 @@
+"""Python loads most packages only when they are first needed, so that tests and commands start quickly.
+
+The tests look at the names of the loaded modules, not at the time. tests/kvcluster/cli has the same test for a member.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.processes import list_modules
+
+ROOT = Path(__file__).resolve().parents[2]
+
+RARELY_NEEDED = {
+    "aiohttp", "apiserver.objects.kinds.custom.resources", "apiserver.objects.meta.cel",
+    "apiserver.objects.meta.structural", "bcrypt", "cryptography", "grpc", "jwt", "kvcluster.bench", "kvcluster.sim",
+    "prometheus_client", "re2", "rich", "typer", "uvloop", "yaml",
+}  # fmt: skip
+
+START_A_CLUSTER = """
+import asyncio, sys
+from apiserver import LocalCluster
+
+async def main():
+    async with LocalCluster(nodes=1) as cluster:
+        print(*sys.modules)
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize("package", ["kvcluster", "apiserver"])
+def test_importing_a_package_does_not_load_its_modules(package: str):
+    found = list_modules(f"import {package}, sys; print(*sys.modules)")
+    assert {name for name in found if name.startswith(("kvcluster.", "apiserver."))} == {"kvcluster.lazy"}
+    assert "asyncio" not in found
+
+
+def test_the_command_line_does_not_load_the_commands():
+    """A cluster runs each of its parts as a process with one command, which must not load the modules of the other commands."""
+    found = list_modules("import apiserver.cli.app, sys; print(*sys.modules)")
+    ours = {name for name in found if name.startswith("apiserver.")}
+    assert ours <= {"apiserver.cli", "apiserver.config"} | {name for name in ours if name.startswith("apiserver.cli.")}
+    assert not ((RARELY_NEEDED | {"importlib.metadata"}) - {"rich", "typer"}) & found
+
+
+def test_a_cluster_loads_its_parts_when_it_starts():
+    found = list_modules("from apiserver import LocalCluster; import sys; print(*sys.modules)")
+    assert not {"apiserver.controllers.manager", "apiserver.objects.kinds.builtin", "kvcluster.raft"} & found
+
+
+@pytest.mark.parametrize("client", ["nodes.kubelet", "scheduler"])
+def test_clients_do_not_load_the_rules_of_kinds(client: str):
+    found = list_modules(f"import apiserver.{client}, sys; print(*sys.modules)")
+    assert "apiserver.objects.placement" in found
+    assert not {name for name in found if name.startswith("apiserver.objects.kinds.")}
+
+
+def test_a_cluster_does_not_load_rarely_needed_modules():
+    found = list_modules(START_A_CLUSTER)
+    assert "apiserver.server" in found
+    assert not RARELY_NEEDED & found
+
+
+def test_the_process_that_starts_containers_loads_few_modules():
+    """Each node has one, and forks it for each container, so every module that it loads costs memory and time."""
+    found = list_modules("from apiserver.nodes.runtimes.sandbox import keeper; import sys; print(*sys.modules)")
+    ours = {name for name in found if name.startswith("apiserver.nodes.runtimes.")}
+    assert all(name.startswith("apiserver.nodes.runtimes.sandbox") for name in ours)
+    assert "asyncio" not in found
+
+
+IMPORT = re.compile(r"^\s*from ((?:apiserver|kvcluster)[\w.]*) import (\([^)]*\)|[^\n]*)", re.M)
+
+
+def imports(text: str) -> Iterator[tuple[str, list[str]]]:
+    """(package, the words of one imported name), such as ("apiserver.objects.meta", ["has", "as", "has_field"])."""
+    for package, names in IMPORT.findall(text):
+        for name in names.strip("()").split(","):
+            if name.strip():
+                yield package, name.split()
+
+
+def test_packages_offer_only_names_that_others_import():
+    """Ruff does not report unused imports there, because offering names is what they are for. Public packages have __all__."""
+    directories = ("apiserver", "kvcluster", "tests", "benchmarks", "examples", "tools")
+    texts = {path: path.read_text() for top in directories for path in (ROOT / top).rglob("*.py")}
+    used = {(package, words[0]) for text in texts.values() for package, words in imports(text)}
+    wrong = []
+    for path, text in texts.items():
+        if (
+            path.name != "__init__.py"
+            or "__all__" in text
+            or path.parts[len(ROOT.parts)] not in ("apiserver", "kvcluster")
+        ):
+            continue
+        own = ".".join(path.relative_to(ROOT).parent.parts)
+        offered = {words[-1] for package, words in imports(text) if package.startswith(f"{own}.")}
+        unused = sorted(name for name in offered if (own, name) not in used and text.count(name) == 1)
+        wrong += [f"{path.relative_to(ROOT)}: nobody imports {name}" for name in unused]
+    assert not wrong, "\n".join(wrong)

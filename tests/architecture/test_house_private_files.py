@@ -1,0 +1,66 @@
+"""Files with secrets are written only by kvcluster/process/private_dir.py, which lets nobody else read them, nor pods."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+OTHERS = {
+    "apiserver/server/audit/log_file.py LogFile._open": "the audit log: created with mode 0600, then appended to",
+    "apiserver/cli/detached.py _spawn": "the log of a cluster in the background",
+    "apiserver/cli/manifest_check.py run_try": "what is wrong with manifests, for the page of a CI run",
+    "apiserver/cluster/processes.py SupervisedCluster._spawn": "the logs of its processes, in a private directory",
+    "apiserver/cluster/store_access.py StoreAccess._make_certificates": "a certificate without its key",
+    "apiserver/nodes/kubelet/": "volumes, whose modes pods choose, in a private directory",
+    "apiserver/nodes/runtimes/": "what containers see, their logs, images, and files of the kernel",
+    "kvcluster/cli/bench.py _write": "results of load tests",
+    "kvcluster/cluster/children.py Children.run": "the logs of members",
+    "kvcluster/cluster/state.py StateDir._claim_file": "a pid",
+    "kvcluster/wal/": "the data directory: created with mode 0600, and synced",
+    "kvcluster/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
+    "kvcluster/process/private_dir.py open_private_file": "what all others use",
+}
+"""The functions and packages that create files without `open_private_file`, and what these files contain."""
+
+
+CREATES = re.compile(r"\b(open|write_text|write_bytes|touch)\(")
+"""Only files with this text are parsed, because parsing all takes seconds."""
+
+
+def _creates_a_file(call: ast.Call) -> bool:
+    """Temporary files of `tempfile` do not count, because only their owner can read them."""
+    name = call.func.attr if isinstance(call.func, ast.Attribute) else getattr(call.func, "id", "")
+    if name == "open":
+        given = [*call.args, *(keyword.value for keyword in call.keywords)]
+        texts = {node.value for node in given if isinstance(node, ast.Constant) and isinstance(node.value, str)}
+        return "O_CREAT" in ast.unparse(call) or any(set(text) <= set("rwxabt+") and text[0] != "r" for text in texts)
+    return name in ("write_text", "write_bytes") or (name == "touch" and not call.args)
+
+
+def _creators(node: ast.AST, names: tuple[str, ...] = ()) -> Iterator[str]:
+    """The functions that create files."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.Call) and _creates_a_file(child):
+            yield ".".join(names)
+        is_named = isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)
+        yield from _creators(child, (*names, child.name) if is_named else names)
+
+
+def test_only_one_module_writes_files_with_secrets():
+    found = {
+        f"{path.relative_to(ROOT)} {creator}"
+        for top in ("kvcluster", "apiserver")
+        for path in sorted((ROOT / top).rglob("*.py"))
+        if CREATES.search(text := path.read_text())
+        for creator in _creators(ast.parse(text))
+    }
+    unknown = sorted(creator for creator in found if not creator.startswith(tuple(OTHERS)))
+    advice = (
+        "use open_private_file, or say in OTHERS what they write, and call keep_private if pods must not read it:\n"
+    )
+    assert not unknown, advice + "\n".join(unknown)
+    assert [known for known in OTHERS if not any(creator.startswith(known) for creator in found)] == []

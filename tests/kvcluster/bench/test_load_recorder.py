@@ -1,0 +1,93 @@
+"""Recorded latencies and errors, and their sums over all workers."""
+
+from __future__ import annotations
+
+import json
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvcluster.bench.recorder import HIGHEST_US, MAX_ERROR_TEXTS, OTHER_ERRORS, Recorder, decode_histogram, merge
+
+LATENCIES = st.lists(st.integers(1, HIGHEST_US), max_size=200)
+
+
+def record(seconds: list[list[int]], ticks_s: list[float] | None = None) -> Recorder:
+    """seconds: the latencies of each second, in µs. ticks_s: the times of the ticks, if they were not in time."""
+    times_s = iter((0.0, *(ticks_s or range(1, len(seconds) + 1)), 1000.0))
+    recorder = Recorder(lambda: next(times_s))
+    for second in seconds:
+        for latency_us in second:
+            recorder.counts[latency_us] += 1
+        recorder.tick()
+    return recorder
+
+
+def is_close(value: float, expected: float) -> bool:
+    """Whether three significant digits are equal: the precision of the histogram."""
+    return abs(value - expected) <= expected / 1000 + 1e-6
+
+
+@settings(max_examples=30)
+@given(st.lists(st.lists(LATENCIES, max_size=4), min_size=1, max_size=3))
+def test_merged_shares_have_the_percentiles_of_all_operations(workers: list[list[list[int]]]):
+    everything = sorted(us for worker in workers for second in worker for us in second)
+    merged = merge([json.loads(json.dumps(record(worker).share())) for worker in workers])
+    assert merged["operations"] == len(everything)
+    assert sum(row["ops"] for row in merged["timeline"]) == len(everything)
+    assert len(merged["timeline"]) == max(map(len, workers))
+    latency = merged["latency_ms"]
+    if everything:
+        assert is_close(latency["max"], everything[-1] / 1e3)
+        assert is_close(latency["p50"], everything[(len(everything) - 1) // 2] / 1e3)
+        percentiles = [latency[name] for name in ("p50", "p90", "p99", "p99.9", "p99.99", "max")]
+        assert percentiles == sorted(percentiles)
+    assert decode_histogram(merged["histogram"]).get_total_count() == len(everything)
+
+
+def test_each_second_has_its_own_percentiles():
+    (row,) = record([[*range(1, 101)]]).share()["timeline"]
+    assert row == {"s": 0, "span_s": 1, "ops": 100, "errors": 0, "p50_ms": 0.05, "p99_ms": 0.099, "max_ms": 0.1}
+
+
+def test_late_tick_leaves_no_empty_seconds():
+    """A worker that got no CPU for three seconds has measured one long row, not a fast second and three without operations."""
+    late = record([[1] * 100, [1] * 400, [1] * 100], [1, 5, 6]).share()
+    rows = [(row["s"], row["span_s"], row["ops"]) for row in merge([late])["timeline"]]
+    assert rows == [(0, 1, 100), (1, 4, 400), (5, 1, 100)]
+
+
+def test_tick_just_before_a_whole_second_belongs_to_it():
+    early = record([[1] * 100] * 3, [1.001, 1.999, 3.001]).share()
+    assert [(row["s"], row["ops"]) for row in merge([early])["timeline"]][:3] == [(0, 100), (1, 100), (2, 100)]
+
+
+def test_operations_of_a_late_worker_are_spread_over_the_seconds_of_the_others():
+    late = record([[1] * 100, [1] * 400, [1] * 100], [1, 5, 6]).share()
+    punctual = record([[1] * 10] * 6).share()
+    timeline = merge([late, punctual])["timeline"]
+    assert [row["ops"] for row in timeline] == [110] * 6
+
+
+def test_warm_up_is_not_counted():
+    recorder = Recorder()
+    recorder.counts[5] += 1
+    recorder.tick()
+    recorder.fail("too early")
+    recorder.begin()
+    recorder.counts[9] += 1
+    share = recorder.share()
+    assert share["operations"] == 1 and share["errors"] == 0 and len(share["timeline"]) == 1
+
+
+def test_number_of_different_error_messages_is_limited():
+    recorder = Recorder()
+    for number in range(MAX_ERROR_TEXTS + 50):
+        recorder.fail(f"error {number}")
+    assert recorder.errors == MAX_ERROR_TEXTS + 50
+    assert recorder.error_texts[OTHER_ERRORS] == 50
+
+
+def test_latencies_out_of_range_count_as_the_limit():
+    merged = merge([record([[0, HIGHEST_US * 10]]).share()])
+    assert merged["operations"] == 2 and is_close(merged["latency_ms"]["max"], HIGHEST_US / 1e3)

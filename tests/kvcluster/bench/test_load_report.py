@@ -1,0 +1,182 @@
+"""Reports of load tests as text, JSON, CSV, HTML and PNG; comparisons; conditions for --fail-if."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvcluster.bench import Plan, build_result
+from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.report import (
+    ConditionError,
+    build_csv,
+    build_html,
+    build_text,
+    compare,
+    compare_text,
+    draw_png,
+    encode_json,
+    parse_condition,
+    read_result,
+    read_runs,
+)
+from kvcluster.errors import ConfigError
+
+
+def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, interrupted: str | None = None) -> Any:
+    """The result of three seconds with 1,000 operations each, which take 1 to 1000 µs times `slowness`."""
+    times_s = iter(range(10))
+    recorder = Recorder(lambda: next(times_s))
+    for _ in range(3):
+        for latency_us in range(1, 1001):
+            recorder.counts[latency_us * slowness] += 1
+        recorder.tick()
+    for _ in range(errors):
+        recorder.fail("etcdserver: too many requests (code 8)")
+    share = {
+        **recorder.share(),
+        "unit": "puts", "begun_s": 10.0, "ended_s": 13.0, "cpu_s": 1.5, "cpu_share": 0.5 * slowness, "waited_share": 0.05,
+        "longest_delay_s": 0.25, "interrupted": None, "extra": {},
+    }  # fmt: skip
+    return build_result(
+        Plan(workload=workload, total=3000),
+        [share],
+        servers=[{"pid": 42, "cpu_s": 0.03, "rss_mb": 1234.5}],
+        interrupted=interrupted,
+        machine={"system": "Linux", "cpus": 2, "python": "3.11.7", "load": [0.5, 7.25]},
+        server_version="3.5.1",
+    ).to_json()
+
+
+def test_json_has_the_documented_fields():
+    result = json.loads(encode_json(make_result()))
+    assert result["workload"] == "put" and result["unit"] == "puts"
+    assert result["throughput"] == 1000 and result["duration_s"] == 3 and result["errors"] == 0
+    assert {"p50", "p90", "p99", "p99.9", "max"} <= set(result["latency_ms"])
+    assert result["latency_ms"]["p50"] == pytest.approx(0.5, rel=0.01)
+    assert result["servers"][0]["cpu_us_per_op"] == 10
+
+
+def test_text_report():
+    text = build_text(make_result(errors=7))
+    for line in (
+        "  Total:     3.0000 s, 3,000 puts",
+        "  Puts/sec:  1,000.0",
+        "  Fastest:   0.001 ms",
+        "Response time histogram:",
+        "  99% in 0.990 ms.",
+        "Server 42: 0.03 s of CPU, 10.0 µs per operation, 1,234 MB resident",
+        "Server version: 3.5.1",
+        "Machine: 2 CPUs, load average 0.5 before and 7.25 after the run, Linux, Python 3.11.7",
+        "  Its own longest delay was 250.000 ms, 5% of the time without a free CPU. Latencies contain it.",
+        "  [7]\tetcdserver: too many requests (code 8)",
+    ):
+        assert line in text.splitlines(), text
+
+
+def test_text_report_warns_of_a_saturated_load_generator():
+    assert "The generator is saturated" in build_text(make_result(slowness=2))
+    assert "saturated" not in build_text(make_result())
+
+
+def test_text_report_of_an_interrupted_run_begins_with_the_reason():
+    text = build_text(make_result(interrupted="http://127.0.0.1:1: connection lost"))
+    assert text.startswith("INTERRUPTED: http://127.0.0.1:1: connection lost\n")
+
+
+def test_reports_of_a_run_without_operations():
+    result = build_result(Plan(workload="put"), [], interrupted="no answer for 3 s").to_json()
+    assert "INTERRUPTED" in build_text(result)
+    assert build_csv(result) == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms\n"
+    assert "<svg" not in build_html(result)
+
+
+def test_csv_has_a_line_for_each_second():
+    lines = build_csv(make_result()).splitlines()
+    assert lines[0] == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms" and len(lines) == 4
+    assert lines[1] == "put,0,1,1000,0,0.5,0.99,1.0"
+
+
+def test_html_report_loads_nothing_and_escapes_text():
+    page = build_html(make_result(errors=2, interrupted="<b>gone</b>"))
+    assert page.count("<svg") == 3
+    assert "&lt;b&gt;gone&lt;/b&gt;" in page and "<b>gone</b>" not in page
+    assert "<script" not in page and 'href="http' not in page and 'src="' not in page
+    assert "prefers-color-scheme: dark" in page
+
+
+def test_plots_are_a_png_file(tmp_path: Path):
+    draw_png(make_result(), tmp_path / "plots.png")
+    assert (tmp_path / "plots.png").read_bytes().startswith(b"\x89PNG\r\n")
+
+
+def test_comparison_of_two_results():
+    slow, fast = make_result(slowness=2), make_result()
+    rows = {row.name: row for row in compare([slow], [fast])}
+    assert rows["p99_ms"].ratio == pytest.approx(0.5, rel=0.01) and rows["p99_ms"].verdict == "better"
+    assert rows["throughput"].verdict == "same"
+    assert rows["errors"].ratio == 1.0
+    table = compare_text([slow], [fast], "a.json", "b.json")
+    assert table.splitlines()[0].split() == ["figure", "a.json", "b.json", "ratio"]
+    assert "a.json: the generator was saturated." in table
+
+
+def test_comparison_of_several_runs_shows_their_spread(tmp_path: Path):
+    """A difference that is smaller than the spread is none."""
+    before, after = tmp_path / "before", tmp_path / "after"
+    for directory, throughputs in ((before, (900, 1000, 1300)), (after, (1100, 1200, 1250))):
+        directory.mkdir()
+        for throughput in throughputs:
+            (directory / f"{throughput}.json").write_text(encode_json({**make_result(), "throughput": throughput}))
+    rows = {row.name: row for row in compare(read_runs(before), read_runs(after))}
+    assert (rows["throughput"].ratio, rows["throughput"].verdict) == (1.2, "same")
+    table = compare_text(read_runs(before), read_runs(after), "before", "after")
+    assert "1,000 (900 – 1,300)  1,200 (1,100 – 1,250)   1.20  same" in table
+    assert "Median (lowest – highest) of 3 and 3 runs" in table
+
+
+def test_generator_that_waits_for_the_cpu_is_saturated():
+    """On a busy machine it uses little CPU, and still the server is not the limit."""
+    share = {
+        **Recorder().share(), "unit": "puts", "begun_s": 0.0, "ended_s": 1.0, "cpu_s": 0.3, "cpu_share": 0.3,
+        "waited_share": 0.65, "longest_delay_s": 0.4, "interrupted": None, "extra": {},
+    }  # fmt: skip
+    generator = build_result(Plan(workload="put"), [share]).generator
+    assert generator["saturated"] and generator["longest_delay_ms"] == 400
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_met"),
+    [("p99_ms > 0.5", True), ("p99_ms>2", False), ("throughput < 5000", True), ("errors == 0", True),
+     ("errors != 0", False), ("p99.9_ms >= 1e3", False), ("rss_mb <= 2000", True), ("lost > 0", True)],
+)  # fmt: skip
+def test_fail_if_condition(condition: str, is_met: bool):
+    """A condition on a figure that the result does not have counts as met, so that the command fails."""
+    failure = parse_condition(condition).failure(make_result())
+    assert (failure is not None) == is_met
+
+
+@pytest.mark.parametrize("text", ["", "p99_ms", "p99_ms > fast", "speed > 3", "p99_ms >> 3", "1 < p99_ms"])
+def test_invalid_fail_if_conditions_are_rejected(text: str):
+    with pytest.raises(ConditionError, match="--fail-if"):
+        parse_condition(text)
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ("{", "not JSON"),
+        ("[1]", "not a result"),
+        ('{"workload": "put"}', "throughput, .* missing"),
+        (None, "No such file"),
+    ],
+)
+def test_invalid_result_files_are_rejected(tmp_path: Path, content: str | None, message: str):
+    path = tmp_path / "r.json"
+    if content is not None:
+        path.write_text(content)
+    with pytest.raises(ConfigError, match=message):
+        read_result(path)

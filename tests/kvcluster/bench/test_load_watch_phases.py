@@ -1,0 +1,163 @@
+"""How the writer and the readers of a watch test agree on the end of the warm-up and of the run, also after failures."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from itertools import pairwise
+
+from kvcluster.bench import Plan
+from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.watching import Batch, Deliveries, Done, Watchers, Writer, Written, follow, share_of
+from kvcluster.bench.workloads import Context
+from tests.waiting import WAIT_S
+
+PLAN = Plan(workload="watch", clients=3, put_total=20, warm_up_s=0.0, timeout_s=WAIT_S)
+
+
+class Run:
+    """A writer and some readers in one event loop, without a server.
+
+    write(number, done): the response to a put, as done(None) or done(error text); by default, all succeed.
+    """
+
+    def __init__(self, plan: Plan, readers: int = 1, write: Callable[[int, Done], object] | None = None) -> None:
+        self.contexts = [
+            Context(plan, index, readers + 1, Recorder(), self._teller(index)) for index in range(readers + 1)
+        ]
+        self.deliveries = [Deliveries(context.recorder, context.now_ns) for context in self.contexts[:-1]]
+        self.watchers = [Watchers(1, lambda number: lambda key: True) for _ in range(readers)]
+        self.losing: set[int] = set()
+        """Numbers of puts whose events do not reach the first reader."""
+        self.numbers: list[int] = []
+        self.stamps: list[int] = []
+        self.resets: list[Written] = []
+        self.respond = write or (lambda number, done: done(None))
+        self.writer = Writer(self.contexts[-1], self._write)
+
+    def _teller(self, index: int) -> Callable[[object], None]:
+        def broadcast(data: object) -> None:
+            for context in self.contexts:
+                if context.index != index:
+                    context.inbox.put_nowait(data)
+
+        return broadcast
+
+    def _write(self, number: int, stamp_ns: int, done: Done) -> None:
+        self.numbers.append(number)
+        self.stamps.append(stamp_ns)
+
+        def finish(error: str | None) -> None:
+            if error is None:
+                for reader, deliveries in enumerate(self.deliveries):
+                    if reader or number not in self.losing:
+                        batch = deliveries.enter(Batch((number + 2,), (b"",), (stamp_ns,)))
+                        assert batch is not None
+                        deliveries.deliver(self.watchers[reader], 1, batch)
+                        deliveries.end_turn()
+            done(error)
+
+        asyncio.get_running_loop().call_soon(self.respond, number, finish)
+
+    def missing(self, reader: int, written: Written) -> int:
+        return written.puts - len(written.failed) - self.watchers[reader].counts[1]
+
+    def reset(self, reader: int, written: Written) -> None:
+        self.resets.append(written)
+        self.contexts[reader].recorder.begin()
+        self.deliveries[reader].begin()
+
+    async def run(self) -> list[Written | None]:
+        following = [
+            follow(
+                self.contexts[reader],
+                self.deliveries[reader],
+                lambda written, reader=reader: self.missing(reader, written),
+                lambda written, reader=reader: self.reset(reader, written),
+            )
+            for reader in range(len(self.deliveries))
+        ]
+        written = await asyncio.gather(*following, self.writer.run(len(self.deliveries)))
+        return list(written[:-1])
+
+
+async def test_writer_makes_exactly_the_planned_puts():
+    run = Run(PLAN, readers=2)
+    assert await run.run() == [Written(20, [], True)] * 2
+    assert run.numbers == list(range(20))
+    assert [share_of(deliveries)["delivered"] for deliveries in run.deliveries] == [20, 20]
+    share = run.writer.share()
+    assert share["puts"] == 20 and share["first_put_ns"] == run.stamps[0] <= share["last_put_ns"]
+
+
+async def test_warm_up_ends_when_all_readers_have_its_events():
+    run = Run(replace(PLAN, warm_up_s=0.01), readers=2)
+    (first, second) = await run.run()
+    assert first == second and first is not None
+    warm_up = run.resets[0].puts
+    assert run.resets == [Written(warm_up, [], False)] * 2 and first.puts == warm_up + 20
+    assert run.numbers == list(range(warm_up + 20))
+    assert [deliveries.events for deliveries in run.deliveries] == [20, 20]
+    assert run.writer.share()["puts"] == 20
+    assert run.writer.share()["first_put_ns"] == run.stamps[warm_up]
+
+
+async def test_missing_events_are_lost():
+    run = Run(replace(PLAN, timeout_s=0.05))
+    run.losing = {3, 19}
+    (written,) = await run.run()
+    assert written is not None and run.missing(0, written) == 2
+
+
+async def test_events_of_failed_puts_are_not_expected():
+    run = Run(PLAN, write=lambda number, done: done("no space" if number in (3, 4) else None))
+    assert await run.run() == [Written(20, [3, 4], True)]
+    assert run.contexts[-1].recorder.error_texts == {"no space": 2}
+    assert run.writer.share()["puts"] == 18
+
+
+async def test_put_without_a_response_ends_the_run():
+    run = Run(replace(PLAN, timeout_s=0.05), write=lambda number, done: number == 5 or done(None))
+    (written,) = await run.run()
+    assert run.contexts[-1].interrupted == "no answer for 0.05 s"
+    assert written is not None and 5 in written.failed and run.missing(0, written) == 0
+
+
+async def test_readers_of_a_stopped_run_get_the_number_of_puts():
+    run = Run(replace(PLAN, put_total=10**9))
+
+    def stop_after_30(number: int, done: Done) -> None:
+        if number == 30:
+            for context in run.contexts:
+                context.stop.set()
+        done(None)
+
+    run.respond = stop_after_30
+    (written,) = await run.run()
+    assert written is not None and written.is_last and 31 <= written.puts <= 34
+    assert run.missing(0, written) == 0
+
+
+async def test_writer_does_not_wait_for_a_lost_reader():
+    run = Run(replace(PLAN, warm_up_s=0.01), readers=2)
+    run.contexts[0].interrupt("connection lost")
+    lost, written = await run.run()
+    assert lost is None or not lost.is_last or lost == written
+    assert written is not None and written.is_last
+
+
+async def test_open_loop_stamps_puts_with_the_time_when_they_were_due():
+    run = Run(replace(PLAN, put_rate=10_000.0, put_total=50))
+    await run.run()
+    steps = {later - earlier for earlier, later in pairwise(run.stamps)}
+    assert run.numbers == list(range(50)) and steps == {100_000}
+
+
+async def test_open_loop_ends_after_its_duration():
+    run = Run(replace(PLAN, put_rate=1000.0, duration_s=0.03, warm_up_s=0.02))
+    (written,) = await run.run()
+    assert written is not None
+    measured = run.stamps[run.resets[0].puts :]
+    assert 0 < len(measured) <= 31, "the timer of the warm-up is still sending"
+    assert {later - earlier for earlier, later in pairwise(measured)} <= {1_000_000}

@@ -1,0 +1,81 @@
+"""Finds the programs that tests run, such as etcd, etcdctl and kubectl, and builds their commands."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from apiserver.nodes.runtimes import missing_packages
+from kvcluster.client.sync import connect
+from tests.ports import free_ports
+from tests.waiting import WAIT_S
+
+needs_nftables = pytest.mark.skipif("nftables" in missing_packages("process"), reason="nftables is not installed")
+"""For tests of Services on real nodes."""
+_UNUSED_PLUGINS = ("cacheprovider", "randomly", "schemathesis", "anyio", "hypothesispytest")
+"""Most of these plugins take longer to load than the tests take to run."""
+
+RUN_PYTEST = (sys.executable, "-m", "pytest", "-q", *(f"-pno:{name}" for name in _UNUSED_PLUGINS))
+"""The command that runs pytest in another process, with the same environment."""
+
+
+def find_bundled(name: str) -> str | None:
+    """Returns the path of a program of the test environment, where `make test` installs it (tools/binaries)."""
+    return shutil.which(name, path=str(Path(sys.executable).parent))
+
+
+def find_program(name: str) -> str | None:
+    """Returns the path of a program of the test environment, or otherwise of one from PATH."""
+    return find_bundled(name) or shutil.which(name)
+
+
+def kubectl_command(kubeconfig: Path) -> list[str]:
+    """The beginning of a command that runs kubectl with this kubeconfig."""
+    binary = find_program("kubectl")
+    assert binary, "kubectl is not installed; `make test` installs it"
+    return [binary, "--kubeconfig", str(kubeconfig)]
+
+
+@contextmanager
+def run_process(command: Sequence[str], **options: Any) -> Iterator[subprocess.Popen[Any]]:
+    """Starts a command with the options of Popen. Kills it at the end of the block if it still runs."""
+    with subprocess.Popen(command, **options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def etcd_command(data_dir: Path, *flags: str) -> tuple[list[str], str]:
+    """Returns the command that runs a real etcd with one member on free ports, and its client URL."""
+    binary = find_program("etcd")
+    assert binary, "etcd is not installed; `make test` installs it"
+    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    return [
+        binary, "--data-dir", str(data_dir), "--log-level", "error",
+        "--listen-client-urls", client, "--advertise-client-urls", client,
+        "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}", *flags,
+    ], client  # fmt: skip
+
+
+@contextmanager
+def run_etcd(data_dir: Path, *flags: str) -> Iterator[str]:
+    """Runs a real etcd of one member, without fsync. Returns its client URL when it answers."""
+    command, url = etcd_command(data_dir, "--unsafe-no-fsync", *flags)
+    with run_process(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+        with connect(url, timeout_s=WAIT_S) as client:
+            client.get(b"ready")
+        yield url
+
+
+def list_modules(code: str) -> set[str]:
+    """Runs a Python program that prints the names of its modules, and returns them."""
+    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    return set(process.stdout.split())

@@ -22,7 +22,7 @@ def site(servers: int) -> dict:
 
 @pytest.fixture
 def operator(kube) -> Iterator[None]:
-    kube.apply(HERE / "site-definition.yaml")
+    kube.apply(HERE / "site-crd.yaml")
     with kube.env(), KopfRunner(["run", "--standalone", "--namespace=default", str(HERE / "sites.py")]) as runner:
         yield
     assert runner.exit_code == 0, runner.output

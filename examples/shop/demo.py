@@ -115,7 +115,7 @@ async def visitors(session: aiohttp.ClientSession, url: str):
 async def play(session: aiohttp.ClientSession, runtime: str, directories: Mapping[str, Path]) -> None:
     async with AsyncLocalCluster(nodes=3, runtime=runtime) as cluster:
         kube = cluster.objects
-        print(f"The cluster has three nodes. Watch what happens there: {await cluster.page()}")
+        print(f"The cluster has three nodes. Watch what happens there: {await cluster.dashboard()}")
         print("Deploying the shop …")
         await kube.apply(load_shop(directories))
         for name in ("deployment/prices", "deployment/web", "statefulset/orders"):
@@ -175,7 +175,7 @@ async def main(runtime: str, directories: Mapping[str, Path]) -> None:
 
 if __name__ == "__main__":
     runtime = sys.argv[1] if len(sys.argv) > 1 else "process"
-    directories = {"/shop": HERE / "programs"}
+    directories = {"/shop": HERE / "services"}
     if runtime == "cri":
         if missing := missing_packages("cri"):
             raise SystemExit(f"The demo cannot run here. It needs more programs: apt-get install {' '.join(missing)}")

@@ -20,7 +20,7 @@ CLUSTER = """
 import apiserver
 cluster = await stack.enter_async_context(apiserver.AsyncLocalCluster(devices="h100"))
 await cluster.wait_ready()
-client, fleet, faults, requests = cluster.client(), cluster.fleet, cluster.traffic.faults, cluster.traffic.requests
+client, fleet, faults, requests = cluster.client(), cluster.fleet, cluster.fault_injector.faults, cluster.fault_injector.requests
 """
 POD = """
 pod = {"metadata": {"name": "web-0"}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}}

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from apiserver.nodes.runtimes import missing_packages
-from tests.docs.test_docs_programs import ROOT, run, skip_without_namespaces, snippets
+from tests.docs.test_docs_tutorials import ROOT, run, skip_without_namespaces, snippets
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -31,7 +31,7 @@ def test_the_lesson(tmp_path: Path):
     try:
         output = run(tmp_path, "bash", "-ec", f"trap 'kill $(jobs -p) || true' EXIT\n{lesson}")
         if CHROMIUM is not None:
-            follow(json.loads(run(tmp_path, "apiserver", "status", "--json"))["page_url"])
+            follow(json.loads(run(tmp_path, "apiserver", "status", "--json"))["dashboard_url"])
     finally:
         run(tmp_path, "apiserver", "down")
     assert "hello 1 from container\n" in output

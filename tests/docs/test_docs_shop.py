@@ -18,11 +18,11 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def count_programs() -> int:
-    """Counts the processes of this machine that have the directory examples/shop/programs mounted."""
+    """Counts the processes of this machine that have the directory examples/shop/services mounted."""
     count = 0
     for mounts in Path("/proc").glob("[0-9]*/mountinfo"):
         with suppress(OSError):  # the process has ended
-            count += f"{ROOT.name}/examples/shop/programs /shop " in mounts.read_text()
+            count += f"{ROOT.name}/examples/shop/services /shop " in mounts.read_text()
     return count
 
 

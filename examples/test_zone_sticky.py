@@ -23,7 +23,7 @@ def zones(kube) -> None:
         kube.apply({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node, "labels": labels}})
 
 
-def list_places(kube) -> list[str]:
+def list_placements(kube) -> list[str]:
     """The node of each pod that is not being deleted."""
     return [pod["spec"]["nodeName"] for pod in kube.list("pods") if "deletionTimestamp" not in pod["metadata"]]
 
@@ -31,7 +31,7 @@ def list_places(kube) -> list[str]:
 def test_pods_run_in_the_preferred_zone(kube, zones):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
-    assert list_places(kube) == ["node-0"] * 3
+    assert list_placements(kube) == ["node-0"] * 3
 
 
 def test_pods_move_when_the_preferred_zone_is_lost(kube, zones):
@@ -40,4 +40,4 @@ def test_pods_move_when_the_preferred_zone_is_lost(kube, zones):
     kube.node("node-0").fail()
     kube.advance(minutes=7)
     kube.wait("deployment/web", "Available")
-    assert set(list_places(kube)) <= {"node-1", "node-2"}
+    assert set(list_placements(kube)) <= {"node-1", "node-2"}

@@ -105,11 +105,11 @@ def add_service(server: grpc.Server, name: str, methods: dict[str, tuple[Callabl
     """methods: by name, the function and the type of its request."""
     handlers = {
         method: grpc.unary_unary_rpc_method_handler(
-            lambda request, context, answer=answer: answer(request),
+            lambda request, context, handler=handler: handler(request),
             kind.FromString,
             lambda message: message.SerializeToString(),
         )
-        for method, (answer, kind) in methods.items()
+        for method, (handler, kind) in methods.items()
     }
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, handlers)])
 

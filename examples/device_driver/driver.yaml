@@ -1,5 +1,5 @@
 # Runs the driver on every node. The paths are those of every Kubernetes cluster: on the real nodes of `apiserver up`, they lead to
-# the directories of the pod's own node. With `--runtime process`, the programs of this machine are the image.
+# the directories of the pod's own node. With `--runtime process`, the host's binaries stand in for the image.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: gpu-driver, namespace: kube-system}
@@ -36,10 +36,10 @@ spec:
         env:
         - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         volumeMounts:
-        - {name: program, mountPath: /driver}
+        - {name: source, mountPath: /driver}
         - {name: sockets, mountPath: /var/lib/kubelet/plugins_registry}
         - {name: cdi, mountPath: /var/run/cdi}
       volumes:
-      - {name: program, configMap: {name: gpu-driver}}
+      - {name: source, configMap: {name: gpu-driver}}
       - {name: sockets, hostPath: {path: /var/lib/kubelet/plugins_registry}}
       - {name: cdi, hostPath: {path: /var/run/cdi, type: DirectoryOrCreate}}

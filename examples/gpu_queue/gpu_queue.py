@@ -1,4 +1,4 @@
-"""A queue for training jobs with four GPUs each. It starts the oldest jobs, as many as there is room for.
+"""A queue for training jobs with four GPUs each. It starts the oldest jobs, as many as fit.
 
 Users submit suspended Jobs with the label queue=training. When GPUs fail, the queue suspends jobs that cannot run any more; they
 wait for their turn again.
@@ -21,18 +21,18 @@ class GpuQueue:
         self._devices = client.ResourceV1Api(api)
 
     def step(self) -> None:
-        """Starts and suspends jobs, so that all started ones have room."""
+        """Starts and suspends jobs, so that all started ones fit."""
         found = self._jobs.list_namespaced_job("default", label_selector="queue=training").items
         jobs = [job for job in found if not job.status.completion_time]
         jobs.sort(key=lambda job: (not job.status.ready, job.metadata.creation_timestamp, job.metadata.name))
-        room = self.count_room()
+        slots = self.count_slots()
         for position, job in enumerate(jobs):
-            is_suspended = position >= room
+            is_suspended = position >= slots
             if job.spec.suspend != is_suspended:
                 self._jobs.patch_namespaced_job(job.metadata.name, "default", {"spec": {"suspend": is_suspended}})
 
-    def count_room(self) -> int:
-        """How many jobs fit. All GPUs of a job are on one node, so three GPUs that are left on a node help nobody."""
+    def count_slots(self) -> int:
+        """How many jobs fit. All GPUs of a job are on one node, so three GPUs that are left on a node are of no use."""
         healthy: Counter[str] = Counter()
         for pool in self._devices.list_resource_slice().items:
             healthy[pool.spec.node_name] += sum(not device.taints for device in pool.spec.devices)

@@ -36,6 +36,6 @@ def test_no_job_waits_for_gpus_that_have_failed(kube, queue):
     run(kube, queue)
     kube.node("node-0").device("gpu-3").fail()
     kube.node("node-1").device("gpu-0").fail()
-    assert run(kube, queue) == ["Running"] * 14, "62 GPUs are left, but two nodes have room for one job only"
+    assert run(kube, queue) == ["Running"] * 14, "62 GPUs are left, but two nodes fit only one job each"
     kube.node("node-0").device("gpu-3").recover()
     assert run(kube, queue) == ["Running"] * 15

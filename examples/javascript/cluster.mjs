@@ -3,11 +3,11 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 
-/** flags: for `apiserver up`, such as '--nodes', '2'. The cluster ends with this process, even if it is killed. */
+/** flags: for `apiserver up`, such as '--nodes', '2'. The cluster stops with this process, even if it is killed. */
 export async function startCluster(...flags) {
   const command = ['up', '--json', '--test-api', '--end-with-stdin', ...flags];
-  const program = spawn('apiserver', command, { stdio: ['pipe', 'pipe', 'inherit'] });
-  const { value: line } = await createInterface({ input: program.stdout })[Symbol.asyncIterator]().next();
+  const server = spawn('apiserver', command, { stdio: ['pipe', 'pipe', 'inherit'] });
+  const { value: line } = await createInterface({ input: server.stdout })[Symbol.asyncIterator]().next();
   if (line === undefined) throw new Error('apiserver did not start; its error message is above');
   const { url, test_url, kubeconfig } = JSON.parse(line);
   return {
@@ -17,8 +17,8 @@ export async function startCluster(...flags) {
     // Calls the test API, for example test('advance', { minutes: 6 })
     test: (method, args = {}) => send('POST', `${test_url}/${method}`, args),
     async stop() {
-      program.stdin.end();
-      await once(program, 'exit');
+      server.stdin.end();
+      await once(server, 'exit');
     },
   };
 }

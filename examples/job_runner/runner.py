@@ -15,7 +15,7 @@ ATTEMPTS = 5
 
 
 def start(batch: client.BatchV1Api, name: str, image: str, namespace: str = "default") -> None:
-    """Creates a Job, unless one with this name exists. Repeats the request while the server is busy."""
+    """Creates a Job, unless one with this name exists. Retries with backoff while the server is busy."""
     container = client.V1Container(name="main", image=image)
     pod = client.V1PodSpec(containers=[container], restart_policy="Never")
     spec = client.V1JobSpec(template=client.V1PodTemplateSpec(spec=pod), backoff_limit=2)
@@ -33,7 +33,7 @@ def start(batch: client.BatchV1Api, name: str, image: str, namespace: str = "def
 
 
 def wait(batch: client.BatchV1Api, name: str, namespace: str = "default") -> bool:
-    """Waits for the end of a Job. Returns True if it succeeded, False if it failed."""
+    """Waits until a Job has finished. Returns True if it succeeded, False if it failed."""
     only = f"metadata.name={name}"
     while True:
         jobs = batch.list_namespaced_job(namespace, field_selector=only)

@@ -1,4 +1,4 @@
-"""Tests of a program that uses the `kubernetes` client: what it does when containers, requests, watches or nodes fail."""
+"""Tests of code that uses the `kubernetes` client: what it does when containers, requests, watches or nodes fail."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 from kubernetes import client, config
 from runner import start, wait
 
-# With time="auto", the cluster skips its waiting times, such as the delay before a Job starts another pod.
+# With time="auto", the cluster skips its delays, such as the backoff before a Job starts another pod.
 pytestmark = pytest.mark.kube(nodes=2, time="auto")
 
 
@@ -37,7 +37,7 @@ def test_a_job_is_created_once(kube, batch):
 
 
 @pytest.mark.parametrize("status", [429, 500, 503])
-def test_requests_to_a_busy_server_are_repeated(kube, batch, status):
+def test_requests_to_a_busy_server_are_retried(kube, batch, status):
     kube.fail(verb="create", resource="jobs", status=status, times=2)
     start(batch, "report", "busybox")
     assert kube.requests.count(verb="create", resource="jobs") == 3

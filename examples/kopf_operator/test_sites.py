@@ -1,7 +1,7 @@
 """Tests of a kopf operator, which runs in a thread of the test.
 
 Start the operator inside `kube.env()`. Otherwise it could use your own cluster: the `kubernetes` client reads KUBECONFIG
-when it is imported, and `kube.env()` corrects this. KopfRunner reports errors of the operator only when it ends.
+when it is imported, and `kube.env()` corrects this. KopfRunner reports errors of the operator only when it exits.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def test_changes_are_deployed_after_a_watch_has_expired(kube, operator):
     kube.wait("deployment/blog", lambda found: found["spec"]["replicas"] == 3)
 
 
-def test_failed_requests_are_repeated(kube, operator):
+def test_failed_requests_are_retried(kube, operator):
     kube.fail(verb="create", resource="deployments", status=503, times=2)
     kube.apply(site(servers=1))
     kube.wait("deployment/blog", "Available")

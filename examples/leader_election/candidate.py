@@ -1,4 +1,4 @@
-"""Leader election with a Lease object: one of several programs is the leader, until it stops renewing the lease."""
+"""Leader election with a Lease object: one of several processes is the leader, until it stops renewing the lease."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Candidate:
         self._now_s = now_s
 
     def lead(self) -> bool:
-        """Acquires or renews the lease. Returns whether this program is the leader."""
+        """Acquires or renews the lease. Returns whether this candidate is the leader."""
         now = datetime.fromtimestamp(self._now_s(), UTC)
         try:
             lease = self._api.read_namespaced_lease("leader", "default")

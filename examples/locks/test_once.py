@@ -1,4 +1,4 @@
-"""Tests of an asyncio program that uses etcd: concurrent workers, an expired lock, and a partitioned network."""
+"""Tests of asyncio code that uses etcd: concurrent workers, an expired lock, and a partitioned network."""
 
 from __future__ import annotations
 

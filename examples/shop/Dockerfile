@@ -1,5 +1,5 @@
-# One image for the three programs of the shop. The commands in shop.yaml choose the program.
+# One image for the three services of the shop. The commands in shop.yaml choose the service.
 FROM python:3.13-slim
-COPY programs /shop
+COPY services /shop
 ENV PYTHONUNBUFFERED=1
 CMD ["python3", "/shop/web.py"]

@@ -1,9 +1,9 @@
 """Deploys a shop on three real nodes, updates it while visitors use it, and kills a node.
 
-    make demo                  the containers are processes of this machine; needs no Docker, no root and no network
+    make demo                  the containers are host processes; needs no Docker, no root and no network
     make demo RUNTIME=cri      containerd runs the containers, with an image from the Dockerfile
 
-The Dockerfile needs a base image from the internet. If it is missing, the containers use the programs of this machine.
+The Dockerfile needs a base image from the internet. If it is missing, the containers use the host's binaries.
 The demo stops everything that it starts, and leaves only the shop's image.
 """
 
@@ -40,9 +40,9 @@ def make_image() -> bool:
         build_image(IMAGE, HERE)
         return True
     except BuildError as error:
-        print(f"The image cannot be built: {error}. The containers use the programs of this machine.")
+        print(f"The image cannot be built: {error}. The containers use the host's binaries.")
     if not Path("/usr/bin/python3").exists():
-        raise SystemExit("The demo cannot run here. This machine has no /usr/bin/python3.")
+        raise SystemExit("The demo cannot run here. The host has no /usr/bin/python3.")
     with TemporaryDirectory() as directory:
         write_bare_image(Path(directory) / "image.tar", IMAGE)
         ImageArchives().add(Path(directory) / "image.tar")
@@ -50,7 +50,7 @@ def make_image() -> bool:
 
 
 def load_shop(directories: Mapping[str, Path]) -> list[dict]:
-    """The objects of shop.yaml. directories: directories of this machine to mount into all containers, by their mount path."""
+    """The objects of shop.yaml. directories: host directories to mount into all containers, by their mount path."""
     objects = load_manifests(HERE / "shop.yaml")
     for obj in objects:
         if obj["kind"] in ("Deployment", "StatefulSet"):
@@ -83,7 +83,7 @@ async def visit(session: aiohttp.ClientSession, url: str, method: str = "GET") -
 
 
 async def wait_page(session: aiohttp.ClientSession, url: str) -> str:
-    """Repeats the request until it succeeds, because Services need a moment to find the pods that are ready."""
+    """Retries the request until it succeeds, because Services need a moment to find the pods that are ready."""
     while True:
         with suppress(aiohttp.ClientError):
             return await visit(session, url)
@@ -150,7 +150,7 @@ async def play(session: aiohttp.ClientSession, runtime: str, directories: Mappin
         (count,) = re.findall("Orders so far: ([0-9]+)", await wait_page(session, url))
         others = sorted({pod["spec"]["nodeName"] for pod in pods})
         print(f"All pods run again, on {' and '.join(others)}. Orders that the shop still has: {count}")
-    print("The cluster and all its programs have ended.")
+    print("The cluster and all its processes have stopped.")
 
 
 async def find_url(service: dict) -> str:
@@ -178,6 +178,6 @@ if __name__ == "__main__":
     directories = {"/shop": HERE / "services"}
     if runtime == "cri":
         if missing := missing_packages("cri"):
-            raise SystemExit(f"The demo cannot run here. It needs more programs: apt-get install {' '.join(missing)}")
+            raise SystemExit(f"The demo cannot run here. It needs more packages: apt-get install {' '.join(missing)}")
         directories = {} if make_image() else {**directories, "/usr": Path("/usr")}
     asyncio.run(main(runtime, directories))

@@ -85,5 +85,5 @@ spec:
           command: [python3, /shop/web.py]
           env: [{name: VERSION, value: "1"}]
           readinessProbe: {httpGet: {path: /ready, port: 80}, periodSeconds: 1}
-          # The program runs for two more seconds, until the Services no longer send requests to this pod.
+          # The server runs for two more seconds, until the Services no longer send requests to this pod.
           lifecycle: {preStop: {sleep: {seconds: 2}}}

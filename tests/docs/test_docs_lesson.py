@@ -1,4 +1,4 @@
-"""The lesson in docs/teaching.md works as a class types it, and the page shows word for word what it says."""
+"""The lesson in docs/teaching.md works as a class types it, and the dashboard shows word for word what it says."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from tests.docs.test_docs_tutorials import ROOT, run, skip_without_namespaces, s
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
-PROGRAMS = [*missing_packages("cri"), *(name for name in ("buildah", "curl") if not shutil.which(name))]
+MISSING = [*missing_packages("cri"), *(name for name in ("buildah", "curl") if not shutil.which(name))]
 CHROMIUM = shutil.which("chromium")
 
 
-@pytest.mark.skipif(PROGRAMS != [], reason=f"not installed: {' '.join(PROGRAMS)}")
+@pytest.mark.skipif(MISSING != [], reason=f"not installed: {' '.join(MISSING)}")
 def test_the_lesson(tmp_path: Path):
     asyncio.run(skip_without_namespaces())
     (tmp_path / "examples").symlink_to(ROOT / "examples")
@@ -41,7 +41,7 @@ def test_the_lesson(tmp_path: Path):
 
 
 def follow(url: str) -> None:
-    """Opens the page after the lesson, which it can show again, and compares it with the text."""
+    """Opens the dashboard after the lesson, replays the changes, and compares it with the text."""
     sync_api = pytest.importorskip("playwright.sync_api")
     with sync_api.sync_playwright() as playwright:
         page = playwright.chromium.launch(executable_path=CHROMIUM).new_page(reduced_motion="reduce")
@@ -55,7 +55,7 @@ def follow(url: str) -> None:
             places = find_lines(section, lines, begin)
             begin = min(places, default=begin)
             seen = "".join(show(page, place + 1) for place in places) or page.inner_text("body")
-            for paragraph in re.findall(r"(?:^|\n\n)([^\n]*\*\*[Tt]he page shows\*\*.*?)\n\n", section, re.S):
+            for paragraph in re.findall(r"(?:^|\n\n)([^\n]*\*\*[Tt]he dashboard shows\*\*.*?)\n\n", section, re.S):
                 for text in re.findall("`([^`]+)`", paragraph):
                     assert text in seen, section
 
@@ -73,7 +73,7 @@ def find_lines(section: str, lines: list[str], begin: int) -> list[int]:
 
 
 def show(page: Any, position: int) -> str:
-    """The text of the page after this number of changes."""
+    """The text of the dashboard after this number of changes."""
     page.get_by_role("slider").fill(str(position))
     page.wait_for_function("n => document.querySelectorAll('.happened li').length === n", arg=position)
     text: str = page.inner_text("body")

@@ -17,11 +17,11 @@ from apiserver.nodes.runtimes import missing_packages
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def count_programs() -> int:
-    """Counts the processes of this machine that have the directory examples/shop/services mounted."""
+def count_processes() -> int:
+    """Counts the processes on the host that have the directory examples/shop/services mounted."""
     count = 0
     for mounts in Path("/proc").glob("[0-9]*/mountinfo"):
-        with suppress(OSError):  # the process has ended
+        with suppress(OSError):  # the process has exited
             count += f"{ROOT.name}/examples/shop/services /shop " in mounts.read_text()
     return count
 
@@ -42,7 +42,7 @@ def settings(tmp_path: Path) -> dict[str, str]:
 
 
 def run_demo(runtime: str, settings: dict[str, str], *, has_image: bool = False) -> str:
-    """Runs the demo and returns its output. has_image: the shop's programs are in an image, not in a mounted directory."""
+    """Runs the demo and returns its output. has_image: the shop's services are in an image, not in a mounted directory."""
     command, output, running = [sys.executable, "-u", str(ROOT / "examples/shop/demo.py"), runtime], "", 0
     with subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
@@ -51,14 +51,14 @@ def run_demo(runtime: str, settings: dict[str, str], *, has_image: bool = False)
         assert demo.stdout is not None
         for line in demo.stdout:
             output += line
-            running = running or count_programs()
+            running = running or count_processes()
     if "The demo cannot run here" in output:
         pytest.skip(output)
     assert demo.returncode == 0, output
     assert re.search("^Visits: [0-9]+ × version 1, [0-9]+ × version 2$", output, re.M), output
     assert "Orders that the shop still has: 1\n" in output
     assert (running > 0) == (not has_image), output
-    assert count_programs() == 0, f"programs of the shop still run after the demo\n{output}"
+    assert count_processes() == 0, f"processes of the shop still run after the demo\n{output}"
     return output
 
 
@@ -84,7 +84,7 @@ cd ..
 printf 'FROM scratch\nADD base.tar /\n' > Dockerfile
 buildah build --isolation chroot --tag docker.io/library/python:3.13-slim .
 """
-"""Builds the base image of the shop's Dockerfile from the Python of this machine, because tests need no network."""
+"""Builds the base image of the shop's Dockerfile from the host's Python, because tests need no network."""
 
 
 @pytest.mark.slow

@@ -37,8 +37,8 @@ def snippets(language: str) -> list[pytest.param]:
     return found
 
 
-def programs() -> dict[str, str]:
-    """One program for each page: its Python snippets without test functions. They may use names from earlier snippets."""
+def scripts() -> dict[str, str]:
+    """One script for each page: its Python snippets without test functions. They may use names from earlier snippets."""
     found: dict[str, str] = {}
     for snippet in snippets("python"):
         if not TEST.search(snippet.values[0]):
@@ -47,35 +47,35 @@ def programs() -> dict[str, str]:
     return found
 
 
-RUN_PROGRAMS = """
+RUN_SCRIPTS = """
 import os, runpy, sys
 from apiserver import LocalCluster
 from apiserver.server.http import HttpServer
 from kvcluster.process.fast_exit import fast_exit
 
 failed = []
-for program in sys.argv[1:]:
+for script in sys.argv[1:]:
     if os.fork() == 0:
-        os.chdir(os.path.dirname(program))
+        os.chdir(os.path.dirname(script))
         with fast_exit():
-            runpy.run_path(program, run_name="__main__")
+            runpy.run_path(script, run_name="__main__")
         sys.exit()
     if os.wait()[1]:
-        failed.append(program)
+        failed.append(script)
 sys.exit(f"failed: {failed}" if failed else 0)
 """
-"""Runs each program in a fork of one process, because loading the modules takes longer than the programs."""
+"""Runs each script in a fork of one process, because loading the modules takes longer than the scripts."""
 
 
 def test_python_snippets_run(tmp_path: Path):
     files = []
-    for page, program in programs().items():
-        files.append(tmp_path / page / "program.py")
+    for page, script in scripts().items():
+        files.append(tmp_path / page / "script.py")
         files[-1].parent.mkdir()
-        files[-1].write_text(program)
+        files[-1].write_text(script)
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
     run = subprocess.run(
-        [sys.executable, "-W", "error::DeprecationWarning:__main__", "-c", RUN_PROGRAMS, *map(str, files)],
+        [sys.executable, "-W", "error::DeprecationWarning:__main__", "-c", RUN_SCRIPTS, *map(str, files)],
         cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=WAIT_S, check=False,
     )  # fmt: skip
     assert run.returncode == 0, run.stderr
@@ -151,11 +151,11 @@ def commands() -> list[tuple[str, str]]:
 @functools.cache
 def read_help(command: str) -> str:
     """The output of a command with --help. Runs in this process, because forty processes would take half a minute."""
-    program, *subcommands = command.split()
+    executable, *subcommands = command.split()
     if command == "kvcluster serve":
         main, arguments = main_serve, ["--help"]  # not a typer command
     else:
-        main, arguments = {"kvcluster": kvcluster_app, "apiserver": apiserver_app}[program], [*subcommands, "--help"]
+        main, arguments = {"kvcluster": kvcluster_app, "apiserver": apiserver_app}[executable], [*subcommands, "--help"]
     with redirect_stdout(io.StringIO()) as printed, suppress(SystemExit):
         main(arguments)
     return printed.getvalue()

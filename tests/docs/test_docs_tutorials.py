@@ -20,11 +20,16 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def run(directory: Path, *command: str) -> str:
-    """Runs a program and returns its output. Skips the test if the program is not installed."""
-    programs = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
-    if shutil.which(command[0], path=programs) is None:
+    """Runs a command and returns its output. Skips the test if the command is not installed."""
+    search_path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    if shutil.which(command[0], path=search_path) is None:
         pytest.skip(f"{command[0]} is not installed")
-    environment = {"PATH": programs, "HOME": str(directory), "XDG_STATE_HOME": str(directory), "PYTHONPATH": str(ROOT)}
+    environment = {
+        "PATH": search_path,
+        "HOME": str(directory),
+        "XDG_STATE_HOME": str(directory),
+        "PYTHONPATH": str(ROOT),
+    }
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=WAIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -37,7 +42,7 @@ def snippets(page: str, language: str) -> str:
 
 
 async def skip_without_namespaces() -> None:
-    """Skips a test of real nodes if this machine rejects what they need."""
+    """Skips a test of real nodes if the host does not allow what they need."""
     node = await open_node()
     await node.close()
     if node.limits:
@@ -97,7 +102,7 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
     assert healed == rebooted == "hello from the quorum"
 
 
-def test_the_page_has_the_versions_of_the_programs_that_were_tested():
+def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():
     page = (ROOT / "docs/compatibility.md").read_text().partition("## Programs")[2].partition("\n## ")[0]
     tested = (ROOT / "tests/acceptance/program_constraints.txt").read_text().splitlines()
     versions = re.findall(r"`([a-z-]+) ([0-9.]+)`", page)

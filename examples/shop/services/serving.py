@@ -1,4 +1,4 @@
-"""A small HTTP server. On SIGTERM it finishes its current requests and ends."""
+"""A small HTTP server. On SIGTERM it finishes its current requests and exits."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def serve(respond: Callable[[str, str], str | None], content_type: str = "text/p
         do_POST = do_GET
 
     class Server(ThreadingHTTPServer):
-        daemon_threads = False  # the server waits for the threads of its requests when it ends
+        daemon_threads = False  # the server waits for the threads of its requests when it exits
         request_queue_size = 128
 
     with Server(("", PORT), Handler) as server:

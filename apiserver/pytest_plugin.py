@@ -1,9 +1,9 @@
-"""The markers of the fixtures `kube` and `etcd`, with arguments that editors and type checkers know.
+"""Typed pytest markers for the `kube` and `etcd` fixtures, so that editors and type checkers know the arguments.
 
     @mark_kube(nodes=3, time="manual")               # the same as pytest.mark.kube
     def test_eviction(kube: LocalCluster): ...
 
-The fixtures are in kvcluster.pytest_plugin. Naming this module as a plugin loads that one.
+The fixtures are in kvcluster.pytest_plugin. Loading this module as a plugin also loads that one.
 """
 
 from __future__ import annotations
@@ -12,6 +12,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, ParamSpec
 
 import pytest
+
+__all__ = [
+    "mark_etcd",
+    "mark_kube",
+]
+
 
 P = ParamSpec("P")
 
@@ -23,6 +29,9 @@ if TYPE_CHECKING:  # collecting tests does not load the clusters
 
     def _mark(cluster: Callable[P, object]) -> Callable[P, pytest.MarkDecorator]: ...
 
-    mark_kube, mark_etcd = _mark(LocalCluster), _mark(Cluster)
+    mark_kube = _mark(LocalCluster)
+    """`pytest.mark.kube`, typed with the arguments of `LocalCluster`."""
+    mark_etcd = _mark(Cluster)
+    """`pytest.mark.etcd`, typed with the arguments of `Cluster`."""
 else:
     mark_kube, mark_etcd = pytest.mark.kube, pytest.mark.etcd

@@ -1,4 +1,4 @@
-"""A pytest plugin with the fixtures `kube` and `etcd`: a Kubernetes cluster and an etcd, both as new for every test.
+"""A pytest plugin with the fixtures `kube` and `etcd`: a fake Kubernetes cluster and an etcd, reset for each test.
 
     def test_site(kube):
         kube.apply("site.yaml")
@@ -7,14 +7,16 @@
     @pytest.mark.kube(nodes=3, time="manual")        # arguments of LocalCluster; pytestmark sets them for a module
     def test_eviction(kube): ...
 
-Tests with equal arguments share a cluster, which is reset between them within milliseconds. It is replaced if a file that the
-arguments name has changed. With pytest-xdist, each worker has its own clusters.
+Tests with equal arguments share a cluster, which is reset between them within milliseconds. It is replaced if a file
+that the arguments name has changed. With pytest-xdist, each worker has its own clusters.
 
-The report of a failed test shows the arguments, what is not ready and why, the changes (first those of objects that the test
-names) and the last requests. It leaves out the frames of this project, unless pytest runs with --full-trace.
+The report of a failed test shows the arguments, the unready objects with their reasons, the changes (first those of
+objects that the test names) and the last requests. It hides this project's stack frames, unless pytest runs with
+--full-trace.
 
-pytest loads this module in every run of every project. So it is not in `apiserver`, a name that a project may use for a
-package of its own, and it imports the clusters only for tests that use a fixture. It has no assertions: PYTEST_DONT_REWRITE.
+pytest loads this module in every run of every project. It is therefore not in `apiserver`, a name that a project may
+use for its own package, and it imports the clusters only for tests that use a fixture. It has no assertions:
+PYTEST_DONT_REWRITE.
 """
 
 from __future__ import annotations
@@ -30,28 +32,37 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
+__all__ = [
+    "etcd",
+    "etcd_arguments",
+    "kube",
+    "kube_arguments",
+]
+
+
 if TYPE_CHECKING:
     from apiserver import LocalCluster
     from kvcluster import Cluster
 
 SEED = 1
-"""The default seed. It is always the same, so that a failed test can be repeated."""
+"""The default seed. It is constant, so that a failure is reproducible."""
 MAX_CLUSTERS = 4
-"""Limit of running clusters. A further one replaces the one that was not used for the longest time."""
+"""The maximum number of running clusters. A new one evicts the least recently used."""
 MAX_CHANGES = 28
-"""Limit of lines about changed objects in the report of a failed test. The whole report fits on a screen."""
+"""The maximum number of history lines in a failure report, chosen so that the report fits on one screen."""
 MAX_UNREADY = 5
-"""Limit of objects that are not ready."""
+"""The maximum number of unready objects in a failure report."""
 MAX_REQUESTS = 8
-"""Limit of requests in the report."""
+"""The maximum number of requests in a failure report."""
 MAX_KEYS = 100
-"""Limit of etcd's keys in the report."""
+"""The maximum number of etcd keys in a failure report."""
 DETAILS = pytest.StashKey[dict[str, Callable[[str], str]]]()
-"""Functions that return sections for the report of a failed test, by the section's title. They get the error and the source of
-the test, to find the objects that it names."""
+"""Functions that build the sections of a failure report, by title. They receive the error message and the test's
+source, to find the objects that it names.
+"""
 OURS = ("apiserver", "kvcluster")
 BELOW_OURS = ("asyncio", "concurrent", "contextlib", "uvloop")
-"""Packages whose frames are hidden, too, if ours have called them."""
+"""Packages whose frames are also hidden when our code has called them."""
 
 
 class Running(NamedTuple):
@@ -63,13 +74,13 @@ class Running(NamedTuple):
 
 
 class Clusters:
-    """The running clusters; the one used last is at the end."""
+    """An LRU cache of running clusters; the most recently used is last."""
 
     def __init__(self) -> None:
         self._running: list[Running] = []
 
     def get(self, make: Callable[..., Any], arguments: dict[str, Any]) -> Any:
-        """Resets the cluster with equal arguments, or starts a new one. make: the class."""
+        """Resets and returns the cluster with equal arguments, or starts a new one. `make` is the cluster class."""
         files: list[object] = []
         key = _build_key((make, sorted(arguments.items())), files)
         cluster = self._reuse(key, files)
@@ -82,7 +93,7 @@ class Clusters:
         return cluster
 
     def _reuse(self, key: object, files: list[object]) -> Any:
-        """Takes the cluster with this key from the list and resets it. Returns None if there is none that can be used."""
+        """Removes the cluster with this key from the cache and resets it. Returns None if none is usable."""
         found = next((each for each in self._running if each.key == key), None)
         if found is None:
             return None
@@ -114,17 +125,17 @@ def _build_key(value: Any, files: list[object]) -> object:
     return type(value), value
 
 
-def _text(arguments: dict[str, Any]) -> str:
+def _format_arguments(arguments: dict[str, Any]) -> str:
     return ", ".join(f"{name}={value!r}" for name, value in sorted(arguments.items()))
 
 
 def _arguments(node: pytest.Item, fixture: str, defaults: dict[str, Any]) -> dict[str, Any]:
-    """The arguments from the marks of the function, its class and its module; the closest mark has priority."""
+    """Merges the arguments from the markers of the function, its class and its module. The closest marker wins."""
     arguments = {"seed": SEED, **defaults}
-    for mark in reversed(list(node.iter_markers(fixture))):
-        if mark.args:
-            raise pytest.UsageError(f"{node.nodeid}: the mark {fixture} takes named arguments only, such as seed=2")
-        arguments |= mark.kwargs
+    for marker in reversed(list(node.iter_markers(fixture))):
+        if marker.args:
+            raise pytest.UsageError(f"{node.nodeid}: the marker {fixture} takes named arguments only, such as seed=2")
+        arguments |= marker.kwargs
     return arguments
 
 
@@ -137,18 +148,30 @@ def _clusters() -> Iterator[Clusters]:
 
 @pytest.fixture(scope="session")
 def kube_arguments() -> dict[str, Any]:
-    """The arguments of `kube` for all tests. To change them, define a fixture with this name: `return {"time": "auto"}`."""
+    """The default arguments of the `kube` fixture, for all tests.
+
+    To change them, override this fixture in your conftest.py, for example to return `{"time": "auto"}`.
+
+    Returns:
+        Keyword arguments for `LocalCluster`. Markers take precedence over them.
+    """
     return {}
 
 
 @pytest.fixture(scope="session")
 def etcd_arguments() -> dict[str, Any]:
-    """The arguments of `etcd` for all tests. To change them, define a fixture with this name: `return {"members": 3}`."""
+    """The default arguments of the `etcd` fixture, for all tests.
+
+    To change them, override this fixture in your conftest.py, for example to return `{"members": 3}`.
+
+    Returns:
+        Keyword arguments for `Cluster`. Markers take precedence over them.
+    """
     return {}
 
 
 def _load(package: str, name: str) -> Any:
-    """Imports a class of ours. Fails the test if the project has its own package of this name."""
+    """Imports one of our classes. Fails the test if a package of the user's project shadows ours."""
     module = import_module(package)
     if not hasattr(module, name):
         pytest.fail(
@@ -166,26 +189,32 @@ def _provide(
     name = str(request.fixturename)
     arguments = _arguments(request.node, name, defaults)
     cluster = request.getfixturevalue("_clusters").get(make, arguments)
-    request.node.stash.setdefault(DETAILS, {})[f"{name}: {_text(arguments)}"] = partial(describe, cluster)
+    request.node.stash.setdefault(DETAILS, {})[f"{name}: {_format_arguments(arguments)}"] = partial(describe, cluster)
     return cluster
 
 
 @pytest.fixture
 def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> LocalCluster:
-    """An empty Kubernetes cluster with one node.
+    """An empty fake Kubernetes cluster with one node, reset for each test.
 
-    The mark `@pytest.mark.kube(nodes=3)` sets other arguments of apiserver.LocalCluster. `mark_kube` of apiserver.pytest_plugin
-    is the same mark for editors, which then know the arguments.
+    The marker `@pytest.mark.kube(nodes=3)` passes other arguments to `apiserver.LocalCluster`.
+    `apiserver.pytest_plugin.mark_kube` is the same marker with type hints.
+
+    Returns:
+        A running `LocalCluster`.
     """
     return _provide(request, _load("apiserver", "LocalCluster"), kube_arguments, _describe_kube)
 
 
 @pytest.fixture
 def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Cluster:
-    """An empty etcd with one member.
+    """An empty etcd with one member, reset for each test.
 
-    The mark `@pytest.mark.etcd(members=3)` sets other arguments of kvcluster.Cluster. `mark_etcd` of apiserver.pytest_plugin is
-    the same mark for editors.
+    The marker `@pytest.mark.etcd(members=3)` passes other arguments to `kvcluster.Cluster`.
+    `apiserver.pytest_plugin.mark_etcd` is the same marker with type hints.
+
+    Returns:
+        A running `Cluster`.
     """
     return _provide(request, _load("kvcluster", "Cluster"), etcd_arguments, _describe_etcd)
 
@@ -206,11 +235,11 @@ def _describe_etcd(etcd: Cluster, text: str) -> str:
 
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
-    """Keeps pytest from rewriting the assertions in our packages. This is the first hook, which runs before any conftest.py.
+    """Disables pytest's assertion rewriting for our packages. This is the first hook, and runs before any conftest.py.
 
-    pytest marks all packages of a distribution with a plugin for that, by name. Rewriting ours takes four times as long as
-    loading them, and a project's own package of the same name would be rewritten, too. No public function removes the mark;
-    without the private attribute, the first test is only slower.
+    pytest registers all packages of a plugin's distribution for rewriting, by name. Rewriting ours takes four times as
+    long as importing them, and a project's own package of the same name would be rewritten, too. No public API undoes
+    the registration; if the private attribute disappears, the first test is only slower.
     """
     getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).difference_update(OURS)
 
@@ -240,7 +269,7 @@ def _hide_frames(error: BaseException) -> None:
 
 
 def _hide_own_frames(error: BaseException) -> bool:
-    """Returns whether the error has frames, and all are hidden ones; then it is unchanged."""
+    """Returns True, and leaves the traceback unchanged, if it has frames and all of them would be hidden."""
     kept: list[TracebackType] = []
     frame, is_below = error.__traceback__, False
     while frame is not None:
@@ -254,7 +283,7 @@ def _hide_own_frames(error: BaseException) -> bool:
     return not kept and error.__traceback__ is not None
 
 
-def _text_of(item: pytest.Item, error: BaseException) -> str:
+def _error_and_source(item: pytest.Item, error: BaseException) -> str:
     """The error, and the source of the test."""
     try:
         source = inspect.getsource(item.obj)  # type: ignore[attr-defined]  # only functions can have our fixtures
@@ -277,7 +306,7 @@ def pytest_runtest_makereport(
     if details and report.when == "call" and report.failed and call.excinfo is not None:
         from kvcluster.terminal import clean
 
-        text = _text_of(item, call.excinfo.value)
+        text = _error_and_source(item, call.excinfo.value)
         for title, describe in details.items():
             try:
                 report.sections.append((title, clean(describe(text))))

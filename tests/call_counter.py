@@ -1,4 +1,4 @@
-"""Counts calls of this project's functions. So tests can limit the cost of hot paths, however busy the machine is."""
+"""Counts calls of this project's functions, so that tests can bound the cost of hot paths without timing them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from types import FrameType
 
 import pytest
 
-from kvcluster.version import program_name
+from kvcluster.version import build_version
 
 
 class CountedCalls:
@@ -28,7 +28,7 @@ class CountedCalls:
             self.names.append(frame.f_code.co_name)
 
     def __enter__(self) -> CountedCalls:
-        if program_name().endswith("compiled"):
+        if build_version().endswith("compiled"):
             pytest.skip("needs the pure Python build")
         self._was_collecting = gc.isenabled()
         gc.disable()

@@ -1,4 +1,4 @@
-"""Clocks whose time passes only when a test moves it."""
+"""Fake clocks that advance only when a test tells them to."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What holds for every test: how many run at once, hypothesis's settings, and that Ctrl-C works.
+"""Global test configuration: parallelism, Hypothesis settings, and SIGINT handling.
 
 A shell without job control starts background jobs with SIGINT ignored (POSIX, Shell Command Language 2.11), and every
-process they start inherits that; a Go program then stays deaf to the SIGINT with which tests end it.
+process they start inherits that. A Go binary then ignores the SIGINT with which tests stop it.
 """
 
 from __future__ import annotations
@@ -16,22 +16,23 @@ from hypothesis import strategies as st
 from hypothesis.internal.conjecture import providers
 
 from kvcluster.process.listening import allow_many_files
-from kvcluster.version import program_name
+from kvcluster.version import build_version
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# How long an example takes says nothing where other tests run at the same time. Each run tries other examples, so 50 are enough.
+# Deadlines are meaningless while other tests run in parallel. Each run tries new examples, so 50 are enough.
 settings.register_profile("suite", max_examples=50, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("suite")
 # Hypothesis would collect the constants in all our modules, which takes every worker 7 s in a fresh clone.
 providers.is_local_module_file = lambda path: False
-# For other texts, hypothesis first tries which of all characters UTF-8 can encode: another 4 s.
+# With the default string strategy, Hypothesis first checks which characters UTF-8 can encode: another 4 s.
 st.register_type_strategy(str, st.text(st.characters(exclude_categories=["Cs"])))
 
 allow_many_files()  # for the clients that attack a server
 
-# Go programs collect no garbage before they use this much memory. kubectl ends before, and takes up to a quarter less CPU time.
+# Go binaries collect no garbage until they use this much memory. kubectl exits earlier, and takes up to a quarter less
+# CPU time.
 os.environ.update(GOGC="off", GOMEMLIMIT="128MiB")
 
 
@@ -56,7 +57,7 @@ def pytest_make_collect_report(
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """All workers need the same order."""
     items.sort(key=lambda item: item.path)
-    if program_name().endswith("compiled"):
+    if build_version().endswith("compiled"):
         for item in items:
             if item.get_closest_marker("pure"):
                 item.add_marker(pytest.mark.skip(reason="needs the pure Python build"))

@@ -1,4 +1,4 @@
-"""Finds the programs that tests run, such as etcd, etcdctl and kubectl, and builds their commands."""
+"""Finds the binaries that tests run, such as etcd, etcdctl and kubectl, and builds their commands."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ RUN_PYTEST = (sys.executable, "-m", "pytest", "-q", *(f"-pno:{name}" for name in
 
 
 def find_bundled(name: str) -> str | None:
-    """Returns the path of a program of the test environment, where `make test` installs it (tools/binaries)."""
+    """Returns the path of a binary that `make test` has installed in the test environment (tools/binaries)."""
     return shutil.which(name, path=str(Path(sys.executable).parent))
 
 
-def find_program(name: str) -> str | None:
-    """Returns the path of a program of the test environment, or otherwise of one from PATH."""
+def find_binary(name: str) -> str | None:
+    """Returns the path of a binary from the test environment, or else from PATH."""
     return find_bundled(name) or shutil.which(name)
 
 
 def kubectl_command(kubeconfig: Path) -> list[str]:
     """The beginning of a command that runs kubectl with this kubeconfig."""
-    binary = find_program("kubectl")
+    binary = find_binary("kubectl")
     assert binary, "kubectl is not installed; `make test` installs it"
     return [binary, "--kubeconfig", str(kubeconfig)]
 
@@ -55,7 +55,7 @@ def run_process(command: Sequence[str], **options: Any) -> Iterator[subprocess.P
 
 def etcd_command(data_dir: Path, *flags: str) -> tuple[list[str], str]:
     """Returns the command that runs a real etcd with one member on free ports, and its client URL."""
-    binary = find_program("etcd")
+    binary = find_binary("etcd")
     assert binary, "etcd is not installed; `make test` installs it"
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     return [
@@ -67,7 +67,7 @@ def etcd_command(data_dir: Path, *flags: str) -> tuple[list[str], str]:
 
 @contextmanager
 def run_etcd(data_dir: Path, *flags: str) -> Iterator[str]:
-    """Runs a real etcd of one member, without fsync. Returns its client URL when it answers."""
+    """Runs a real single-member etcd, without fsync. Yields its client URL once it responds."""
     command, url = etcd_command(data_dir, "--unsafe-no-fsync", *flags)
     with run_process(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
         with connect(url, timeout_s=WAIT_S) as client:
@@ -76,6 +76,6 @@ def run_etcd(data_dir: Path, *flags: str) -> Iterator[str]:
 
 
 def list_modules(code: str) -> set[str]:
-    """Runs a Python program that prints the names of its modules, and returns them."""
+    """Runs a Python script that prints the names of its modules, and returns them."""
     process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     return set(process.stdout.split())

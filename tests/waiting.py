@@ -1,4 +1,4 @@
-"""The time limit that all tests share."""
+"""The timeout that all tests share."""
 
 WAIT_S = 200
-"""For everything that a test waits for. A busy machine may need minutes, and only failing tests wait so long."""
+"""The timeout for every wait in a test. A busy host may need minutes, and only failing tests wait that long."""

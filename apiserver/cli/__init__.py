@@ -1,15 +1,14 @@
-"""The `apiserver` command.
+"""The `apiserver` command-line interface.
 
     up, status, down                        run a whole cluster
-    watch, history, top                     show what happens in it
-    kill, pause, start                      break and mend its parts
-    try                                     applies manifests to a new cluster, and names their mistakes
-    serve, scheduler, controllers, nodes    run one part
-    image, kubeconfig                       images for nodes; a kubeconfig for a user
+    watch, why, history, top, dashboard     observe a running cluster
+    kill, pause, start                      inject faults into components, and recover them
+    try                                     validate manifests against a new cluster
+    serve, scheduler, controllers, nodes    run a single component
+    image, kubeconfig                       manage container images; issue a kubeconfig for a user
 
-app.py defines the commands and their flags. Each command imports the module that implements it when it runs, so that it loads
-only what it needs. An invalid flag ends with exit code 2, a failure with 1, each with one line that says what is wrong. Ctrl-C
-and SIGTERM end a command with exit code 0.
+app.py defines the commands and their flags. Each command imports its implementation lazily. An invalid flag gives exit
+code 2 and a failure gives 1, each with a one-line error message. Ctrl-C and SIGTERM stop a command with exit code 0.
 """
 
 from __future__ import annotations
@@ -19,7 +18,9 @@ import gc
 from kvcluster.process.fast_exit import fast_exit
 
 COLLECT_AFTER = 20_000
-"""New objects between two garbage collections. With Python's 700 they take a tenth of the time of a start."""
+"""Garbage collector threshold, in allocations. With Python's default of 700, collections take a tenth of the startup
+time.
+"""
 
 
 def main() -> None:

@@ -9,10 +9,12 @@ from kvcluster.client import TlsConfig
 
 
 class Addresses(NamedTuple):
-    """How other programs reach a running cluster. store_tls: certificate files for store_urls; empty if they need none.
+    """The endpoints of a running cluster.
 
-    pid: of the process that runs the cluster, or supervises its processes. page_url: of the page that shows it. test_url: of the
-    test API; "" without it.
+    Attributes:
+        store_tls: The certificate files for `store_urls`; empty if none are required.
+        pid: The process that runs the cluster, or that supervises its processes.
+        test_url: The URL of the test API; "" if it is disabled.
     """
 
     url: str
@@ -20,16 +22,16 @@ class Addresses(NamedTuple):
     store_tls: TlsConfig
     kubeconfig: str
     pid: int
-    page_url: str
+    dashboard_url: str
     test_url: str
 
     def to_json(self) -> str:
-        """One line."""
+        """Returns a single line of JSON."""
         tls = self.store_tls._asdict() if self.store_tls.cert_file else None
         return json.dumps({**self._asdict(), "store_tls": tls})
 
 
 def parse_addresses(text: str) -> Addresses:
-    """Reads what `to_json` has written."""
+    """Parses the output of `to_json`."""
     fields = json.loads(text)
     return Addresses(**{**fields, "store_tls": TlsConfig(**(fields["store_tls"] or {}))})

@@ -1,4 +1,4 @@
-"""The commands of `apiserver`, with their flags. Each imports its implementation when it runs."""
+"""The commands and flags of `apiserver`. Each command imports its implementation lazily."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ app = typer.Typer(
     add_completion=False,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
-    help="Run a Kubernetes control plane in Python: a whole cluster (up), or one of its parts. For development and tests.",
+    help="Run a Kubernetes control plane in Python: a whole cluster (up), or a single component. For development and tests.",
 )
 
 
@@ -53,7 +53,7 @@ LogLevel = Annotated[str, typer.Option(help="Least severe messages to log: debug
 ControlSocket = Annotated[
     Path | None,
     typer.Option(
-        help="Unix socket by which the processes of `apiserver up --processes` pass on `apiserver kill`, `pause` and `start`."
+        help="Unix socket over which `apiserver up --processes` forwards `apiserver kill`, `pause` and `start`."
     ),
 ]
 
@@ -105,30 +105,30 @@ def watch(
     object: Annotated[
         str,
         typer.Argument(
-            metavar="[OBJECT]", help="Only this object and what belongs to it, such as deployment/web; or only pods."
+            metavar="[OBJECT]", help="Only one object and its dependents (deployment/web), or one resource (pods)."
         ),
     ] = "",
     namespace: NamespaceOfObject = None,
-    actor: Annotated[str, typer.Option(help="Only what this program or person does, such as scheduler.")] = "",
+    actor: Annotated[str, typer.Option(help="Only changes by this client or user, such as scheduler.")] = "",
     kubeconfig: RunningCluster = None,
 ) -> None:
-    """Print a line for each thing that happens: who does what."""
+    """Stream the cluster's activity: one line for each change, with its author."""
     from apiserver.cli.watching import Filter, run_watch
 
     raise typer.Exit(run_watch(kubeconfig, Filter(object, namespace, actor)))
 
 
 @app.command()
-def page(
+def dashboard(
     namespace: Annotated[
         str | None, typer.Option("--namespace", "-n", help="Only the objects in this namespace. Default: all.")
     ] = None,
     kubeconfig: RunningCluster = None,
 ) -> None:
-    """Serve a web page that shows a cluster, and print its address. It has the permissions of the kubeconfig."""
-    from apiserver.cli.running_clusters import run_page
+    """Serve the dashboard for a cluster and print its URL. The dashboard has the permissions of the kubeconfig."""
+    from apiserver.cli.running_clusters import run_dashboard
 
-    raise typer.Exit(run_page(kubeconfig, namespace))
+    raise typer.Exit(run_dashboard(kubeconfig, namespace))
 
 
 @app.command()
@@ -139,7 +139,7 @@ def why(
     namespace: NamespaceOfObject = None,
     kubeconfig: RunningCluster = None,
 ) -> None:
-    """Say why objects are not ready, in one line each. Exit code 1 if there are any."""
+    """Explain why objects are not ready, one line each. Exit code 1 if any object is not ready."""
     from apiserver.cli.running_clusters import run_why
 
     raise typer.Exit(run_why(kubeconfig, object, namespace))
@@ -152,7 +152,7 @@ def top(
     ] = None,
     kubeconfig: RunningCluster = None,
 ) -> None:
-    """Show what is not ready and why, then members, nodes and pods, those with problems first."""
+    """Show unready objects with their reasons, then members, nodes and pods. Problems are listed first."""
     from apiserver.cli.top import run_top
 
     raise typer.Exit(run_top(kubeconfig, namespace))
@@ -164,9 +164,10 @@ def history(
     namespace: Annotated[str, typer.Option("--namespace", "-n", help="Namespace of the object.")] = "default",
     kubeconfig: RunningCluster = None,
 ) -> None:
-    """Show who has changed which field of an object, and when.
+    """Show who changed which field of an object, and when.
 
-    Clusters of `up` know every change of the last minutes; others know the last author of each field.
+    A cluster started by `up` reports every change of the last minutes. Other clusters report the last manager of each
+    field.
     """
     from apiserver.cli.running_clusters import run_history
 
@@ -202,44 +203,44 @@ def try_(
     ] = "text",
     summary: Annotated[
         Path | None,
-        typer.Option(envvar="GITHUB_STEP_SUMMARY", help="File to add the result to, in Markdown."),
+        typer.Option(envvar="GITHUB_STEP_SUMMARY", help="File to append the result to, in Markdown."),
     ] = None,
 ) -> None:
-    """Find mistakes in manifests with a new cluster.
+    """Validate manifests by applying them to a new cluster.
 
-    Prints what is rejected, what the server warns about, and what never becomes ready. Exit code 1 if there are mistakes, 2 if
-    the manifests could not be tried.
+    Prints rejected objects, server warnings, and objects that never become ready. Exit code 1 if the manifests have
+    errors, 2 if the check could not run.
     """
     from apiserver.cli.manifest_check import run_try
 
     raise typer.Exit(run_try(manifests, nodes, devices, service, output, summary))
 
 
-Parts = Annotated[
+ComponentNames = Annotated[
     list[str],
     typer.Argument(metavar="NAME", help="A node, a member of the store such as m0, scheduler or controllers."),
 ]
 
 
 @app.command()
-def kill(names: Parts, kubeconfig: RunningCluster = None) -> None:
-    """Let parts of a running cluster crash. They stay ended until `apiserver start`."""
+def kill(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
+    """Kill components of a running cluster. They stay down until `apiserver start`."""
     from apiserver.cli.running_clusters import run_change
 
     raise typer.Exit(run_change("kill", names, kubeconfig))
 
 
 @app.command()
-def pause(names: Parts, kubeconfig: RunningCluster = None) -> None:
-    """Freeze parts of a running cluster. They answer nobody until `apiserver start`."""
+def pause(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
+    """Pause components of a running cluster. They do not respond until `apiserver start`."""
     from apiserver.cli.running_clusters import run_change
 
     raise typer.Exit(run_change("pause", names, kubeconfig))
 
 
 @app.command()
-def start(names: Parts, kubeconfig: RunningCluster = None) -> None:
-    """Start what was killed or paused."""
+def start(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
+    """Restart killed components, and resume paused ones."""
     from apiserver.cli.running_clusters import run_change
 
     raise typer.Exit(run_change("start", names, kubeconfig))
@@ -262,7 +263,7 @@ def serve(
         Path | None, typer.Option(help="File to write an administrator's kubeconfig to.")
     ] = None,
     control_socket: ControlSocket = None,
-    etcd_cafile: Annotated[str, typer.Option(help="CA file for checking the store's certificate.")] = "",
+    etcd_cafile: Annotated[str, typer.Option(help="CA file for verifying the store's certificate.")] = "",
     etcd_certfile: Annotated[str, typer.Option(help="Client certificate file for the store.")] = "",
     etcd_keyfile: Annotated[str, typer.Option(help="Private key file for --etcd-certfile.")] = "",
     log_level: LogLevel = "warning",
@@ -320,7 +321,7 @@ def simulate(
     ] = False,
     options: SchedulerOptions = SchedulerOptions(),
 ) -> None:
-    """Show where the scheduler would put pods, and why, without a cluster. Exit code 1 if a pod fits nowhere."""
+    """Show where the scheduler would place pods, and why, without a cluster. Exit code 1 if a pod is unschedulable."""
     from apiserver.cli.scheduling import run_simulate
 
     raise typer.Exit(run_simulate(nodes, pods, options, again=again, with_scores=scores))
@@ -332,11 +333,11 @@ def controllers(
     only: Annotated[
         str,
         typer.Option(
-            "--controllers", help='Controllers to run, separated by commas: "*" is all of them, "-NAME" leaves one out.'
+            "--controllers", help='Controllers to run, separated by commas: "*" is all of them, "-NAME" disables one.'
         ),
     ] = "*",
     cloud: Annotated[
-        str, typer.Option(help="What gives Services of type LoadBalancer an address: simulated, or none.")
+        str, typer.Option(help="Cloud provider for Services of type LoadBalancer: simulated, or none.")
     ] = "none",
     cluster_signing_cert_file: Annotated[
         Path | None,
@@ -345,7 +346,7 @@ def controllers(
     cluster_signing_key_file: Annotated[Path | None, typer.Option(help="Private key of that CA.")] = None,
     service_account_private_key_file: Annotated[
         Path | None,
-        typer.Option(help="Key for signing service account tokens in Secrets. Default: no tokens are made."),
+        typer.Option(help="Key for signing service account tokens in Secrets. Default: no tokens are issued."),
     ] = None,
     leader_elect: LeaderElect = False,
     log_level: LogLevel = "warning",
@@ -366,7 +367,7 @@ def nodes(
         int | None,
         typer.Option(
             min=0,
-            help="Number of the first node: 7 for node-7. Takes the nodes over if another program runs them. Default: the lowest "
+            help="Number of the first node: 7 for node-7. Takes the nodes over if another process runs them. Default: the lowest "
             "free numbers.",
         ),
     ] = None,
@@ -374,11 +375,11 @@ def nodes(
     host: Annotated[
         str | None,
         typer.Option(
-            help="Address of this machine where the API server reaches the kubelets of real nodes, by HTTPS. Default: 127.0.0.1."
+            help="Host address at which the API server reaches the kubelets of real nodes over HTTPS. Default: 127.0.0.1."
         ),
     ] = None,
     rules: Annotated[
-        Path | None, typer.Option(help="File with rules for what simulated pods do, such as examples/slow_pods.yaml.")
+        Path | None, typer.Option(help="File with behavior rules for simulated pods, such as examples/slow_pods.yaml.")
     ] = None,
     devices: Devices = [],  # noqa: B006
     control_socket: ControlSocket = None,

@@ -1,4 +1,4 @@
-"""Runs a scheduler, controllers or nodes as clients of an API server that a kubeconfig file names."""
+"""Runs the scheduler, the controllers or nodes as clients of the API server in a kubeconfig."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ KNOWN_ERRORS = (KvClusterError, StatusError, ServerUnreachableError, KubeconfigE
 
 
 def connect(kubeconfig: str | Path, user_agent: str = "") -> Client:
-    """A client, which `async with` closes. Raises KubeconfigError."""
-    from apiserver.client import HttpTransport  # here, because it loads aiohttp, and often no cluster runs
+    """Returns a client, to be closed with `async with`. Raises KubeconfigError."""
+    from apiserver.client import HttpTransport  # lazy: it loads aiohttp, and often no cluster is running
 
     return Client(HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig)), user_agent=user_agent)
 
@@ -38,13 +38,13 @@ def run_client(
 
 
 class LostLeadershipError(Exception):
-    """Another process leads now. This one ends, as kube-controller-manager does, and can be started again."""
+    """Another process is the leader now. This one exits, as kube-controller-manager does, and can be restarted."""
 
 
 async def lead(client: Client, name: str, elect: bool, run: Callable[[], Awaitable[None]]) -> None:
-    """Runs a part of the cluster; with `elect`, only while it holds the Lease kube-system/NAME.
+    """Runs a component; with `elect`, only while it holds the Lease kube-system/NAME.
 
-    The real component uses the same Lease, so that the two can replace each other.
+    The upstream component uses the same Lease, so either can take over from the other.
     """
     if not elect:
         await run()

@@ -1,7 +1,7 @@
-"""Finds the running cluster that a command is for.
+"""Finds the running cluster that a command targets.
 
-Without --kubeconfig it is the cluster that `apiserver up --detach` runs in the background, else the one that `apiserver up` runs
-in the current directory. The user's own kubeconfig is never read: it may belong to a production cluster.
+Without --kubeconfig, this is the background cluster of `apiserver up --detach`, or else the cluster of `apiserver up`
+in the current directory. The user's own kubeconfig is never read, because it may point to a production cluster.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ KUBECONFIG = Path(".kvcluster/kubeconfig")
 
 
 def find_kubeconfig(named: Path | None = None) -> Path:
-    """The file that the user has named, or the kubeconfig of the cluster that runs here. Raises ClusterError if there is none."""
+    """Returns `named`, or else the kubeconfig of the local running cluster. Raises ClusterError if there is none."""
     if named is not None:
         return named
     if any(is_alive(process.pid, process.started) for process in open_dir(None).members()):
@@ -38,21 +38,21 @@ def find_kubeconfig(named: Path | None = None) -> Path:
 
 
 def run_on_cluster(kubeconfig: Path | None, command: Callable[[Client], Awaitable[int]]) -> int:
-    """Runs a command with a client of the cluster that the user means. Returns its exit code."""
+    """Runs a command with a client of the target cluster. Returns the exit code."""
 
     async def run() -> int:
         async with connect(find_kubeconfig(kubeconfig)) as client:
             return await command(client)
 
-    return run_command(run, *KNOWN_ERRORS, ValueError, program="apiserver")
+    return run_command(run, *KNOWN_ERRORS, ValueError, prog="apiserver")
 
 
 def find_addresses(state_dir: Path | None) -> Addresses:
-    """The addresses of the cluster in the background. Raises ClusterError if there is none, or if it is not ready."""
+    """Returns the addresses of the background cluster. Raises ClusterError if there is none, or if it is not ready."""
     directory = open_dir(state_dir)
     (process,) = directory.check_members()
     if not is_alive(process.pid, process.started):
-        raise ClusterError(f"the cluster has ended by itself; its log: {process.log}")
+        raise ClusterError(f"the cluster has exited unexpectedly; its log: {process.log}")
     if not directory.ready_file.exists():
         raise ClusterError("the cluster is starting")
     return parse_addresses(directory.ready_file.read_text())

@@ -1,4 +1,4 @@
-"""`apiserver controllers`: runs only the controllers."""
+"""`apiserver controllers`: runs the controller manager on its own. Upstream: cmd/kube-controller-manager."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kvcluster.process.user_files import read_file
 
 
 class SigningFiles(NamedTuple):
-    """The CA that signs certificate requests, and the key that signs tokens in Secrets. None: these are not signed."""
+    """The CA that signs CSRs, and the key that signs service account tokens in Secrets. None disables that signer."""
 
     certificate: Path | None = None
     key: Path | None = None
@@ -27,7 +27,7 @@ class SigningFiles(NamedTuple):
 
 
 def _read_authority(files: SigningFiles) -> Callable[[], tuple[bytes, bytes]] | None:
-    """Returns a function for the certificate and key. Raises UsageError if a file is missing or cannot be read."""
+    """Returns a getter for the CA's certificate and key. Raises UsageError if a file is missing or unreadable."""
     if files.certificate is None and files.key is None:
         return None
     if files.certificate is None or files.key is None:
@@ -52,7 +52,7 @@ def _read_account_key(file: Path | None) -> Callable[[Any, str], str] | None:
 def run_controllers(
     kubeconfig: Path, names: str, cloud: str, files: SigningFiles, log_level: str, *, leader_elect: bool = False
 ) -> int:
-    """cloud: "simulated" or "none". Returns the exit code."""
+    """Runs the controllers and returns the exit code. `cloud` is "simulated" or "none"."""
 
     async def start(client: Client) -> None:
         signing, sign_account_token = _read_authority(files), _read_account_key(files.account_key)

@@ -1,4 +1,7 @@
-"""`apiserver up --detach` starts a cluster in the background, and `apiserver status` shows it. background.py ends it."""
+"""`apiserver up --detach` and `apiserver status`: start and inspect a background cluster.
+
+`apiserver down` is in background.py.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from apiserver.cli.clusters import find_addresses
 from apiserver.client import is_ready
 from apiserver.diagnosis.changes import find_alarms
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import MemberProcess, StateDir, end_cluster, start_of
+from kvcluster.cluster import MemberProcess, StateDir, start_of, terminate_cluster
 from kvcluster.process.private_dir import write_private_file
 from kvcluster.terminal import say
 
@@ -24,7 +27,7 @@ from kvcluster.terminal import say
 def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: bool, keeps_data: bool) -> int:
     """Runs `apiserver up` with these arguments in the background, and prints its addresses when it is ready.
 
-    Returns the exit code: 0, or that of a process that has ended before.
+    Returns 0, or the exit code of the process if it exits before it is ready.
     """
 
     async def command() -> int:
@@ -35,14 +38,14 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
         try:
             assert process.stdout is not None
             line = await asyncio.to_thread(process.stdout.readline)
-            # The error, or warnings about missing programs.
+            # The log holds the error, or warnings about missing binaries.
             say(log.read_text(errors="replace"), file=sys.stderr, end="")
             if not line:
                 return process.wait() or 1
-            write_private_file(directory.ready_file, line)  # the address of the test API is a secret
+            write_private_file(directory.ready_file, line)  # the URL of the test API is a secret
         finally:
             if not line:
-                await end_cluster(directory, STOP_S)
+                await terminate_cluster(directory, STOP_S)
         if as_json:
             say(line, end="")
         else:
@@ -53,10 +56,10 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
                 await show_overview(client, addresses)
             where = "" if state_dir is None else f" --state-dir {state_dir}"
             lost = "" if keeps_data else "; the data is in memory only"
-            say(f"  apiserver down{where}   # ends it{lost}")
+            say(f"  apiserver down{where}   # stops it{lost}")
         return 0
 
-    return run_command(command, *KNOWN_ERRORS, program="apiserver", stop_s=STOP_S)
+    return run_command(command, *KNOWN_ERRORS, prog="apiserver", stop_s=STOP_S)
 
 
 def _spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:
@@ -99,4 +102,4 @@ def run_status(state_dir: Path | None, *, as_json: bool) -> int:
                 await show_overview(client, addresses)
         return 0 if is_up else 1
 
-    return run_command(command, *KNOWN_ERRORS, program="apiserver")
+    return run_command(command, *KNOWN_ERRORS, prog="apiserver")

@@ -1,4 +1,4 @@
-"""The findings of `apiserver try` as text, JSON, a JUnit report or Markdown."""
+"""Formats the findings of `apiserver try` as text, JSON, JUnit XML or Markdown."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
 
 
 def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    """{"objects": 2, "findings": [{"problem": "rejected", "object": "deployment/web", "file": …, "why": …, "isMistake": true}]}"""
+    """Returns the findings as JSON.
+
+    {"objects": 2, "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "why": …, "isMistake": true}]}
+    """
     found = [
         {"problem": problem, "object": manifest.name, "file": manifest.file, "why": why, "isMistake": is_mistake}
         for problem, manifest, why, is_mistake in findings
@@ -28,7 +31,7 @@ def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
 
 
 def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    """A test case for each object, and for each file that cannot be read. Its class is the file."""
+    """Returns a test case for each object and for each unreadable file. The file is its class name."""
     found: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
     for manifest in manifests:
         _ = found[manifest.file, manifest.name]
@@ -63,7 +66,7 @@ def conclude(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     objects = f"{count} object{'s' * (count != 1)}"
     if mistakes:
         return f"{objects}, {mistakes} problem{'s' * (mistakes != 1)}"
-    return f"{objects}: all are accepted" + (", and some wait for other programs" if findings else " and ready")
+    return f"{objects}: all are accepted" + (", and some wait for other controllers" if findings else " and ready")
 
 
 def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
@@ -77,7 +80,7 @@ def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Fi
 
 
 def _code(text: str) -> str:
-    """A code span, in which nothing becomes markup. Its fence is longer than each row of backticks in the text."""
+    """Returns a Markdown code span. Its fence is longer than any run of backticks in the string."""
     if not text:
         return ""
     fence = "`" * (1 + max(map(len, re.findall("`+", text)), default=0))

@@ -1,4 +1,4 @@
-"""`apiserver image`: builds, loads, runs and lists images, which the nodes of `up --runtime cri` then know."""
+"""`apiserver image`: builds, loads, runs and lists container images for the nodes of `up --runtime cri`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def build(
     tag: str = typer.Option(..., "--tag", "-t", help="Name of the image, such as web:1."),
 ) -> None:
     """Build an image from a Dockerfile, with buildah, podman or docker. Pods then find it by its name."""
-    from apiserver.nodes.runtimes.cri import build_image  # here and below, because no other command needs it
+    from apiserver.nodes.runtimes.cri import build_image  # lazy, here and below: no other command needs it
 
     _print_names(partial(build_image, tag, directory))
 
@@ -49,7 +49,7 @@ def _print_names(add: Callable[[], list[str]]) -> None:
 
 
 def _parse_port(text: str) -> tuple[int, int]:
-    """The port of this machine and that of the container."""
+    """Parses HOST_PORT:CONTAINER_PORT."""
     outer, _, inner = text.partition(":")
     if not (outer.isdigit() and inner.isdigit() and 0 < int(outer) < 65536 and 0 < int(inner) < 65536):
         raise typer.BadParameter(f'"{text}"; expected for example 8080:80')
@@ -64,10 +64,10 @@ def run(
     ] = None,
     port: Annotated[
         list[str],
-        typer.Option("--port", "-p", help="8080:80 makes port 80 of the container port 8080 here. Can be repeated."),
+        typer.Option("--port", "-p", help="8080:80 publishes container port 80 on host port 8080. Can be repeated."),
     ] = [],  # noqa: B006
 ) -> None:
-    """Run one container of an image, without a cluster, until it ends or Ctrl-C."""
+    """Run one container of an image, without a cluster, until it exits or you press Ctrl-C."""
     from apiserver.cluster import check_runtime, run_container
     from apiserver.nodes.runtimes import RuntimeFailure
     from apiserver.nodes.runtimes.node_network import NamespacesRejectedError
@@ -83,14 +83,12 @@ def run(
         check_runtime("cri")
         return await run_container(name, write, command=command or (), ports=ports)
 
-    raise typer.Exit(
-        run_command(start, RuntimeFailure, NamespacesRejectedError, ValueError, OSError, program="apiserver")
-    )
+    raise typer.Exit(run_command(start, RuntimeFailure, NamespacesRejectedError, ValueError, OSError, prog="apiserver"))
 
 
 @app.command(name="list")
 def list_images() -> None:
-    """List the images that were built or loaded. Nodes also keep those that they have pulled."""
+    """List the images that were built or loaded. Nodes also keep the images that they have pulled."""
     from apiserver.nodes.runtimes.cri import ImageArchives
 
     for image in ImageArchives().list():

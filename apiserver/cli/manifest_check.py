@@ -1,4 +1,4 @@
-"""`apiserver try`: applies manifests to a new cluster, and prints what is wrong with them."""
+"""`apiserver try`: validates manifests by applying them to a new cluster, and prints the findings."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from pathlib import Path
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.findings import FORMATS, to_markdown
 from apiserver.cli.running import fail
-from apiserver.cluster import AsyncLocalCluster, ManifestError, read_manifests, try_manifests
+from apiserver.cluster import AsyncLocalCluster, ManifestError, check_manifests, read_manifests
 from apiserver.config import ApiServerConfig
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.terminal import log_to_terminal, say
 from kvcluster.timing.virtual_clock import VirtualClock
 
 SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
-"""Without warnings of what only this cluster lacks, such as an implementation of Ingresses."""
+"""Suppresses warnings about features that only this cluster lacks, such as an Ingress controller."""
 MISTAKES, NOT_RUN = 1, 2
 """Exit codes."""
 
@@ -29,11 +29,15 @@ def run_try(
     output: str,
     summary: Path | None,
 ) -> int:
-    """devices: of each node. services: see `apiserver try --service`. output: one of FORMATS. summary: file to add Markdown to.
+    """Runs `apiserver try`. Returns the exit code: 0, MISTAKES or NOT_RUN.
 
-    Returns the exit code: 0, MISTAKES or NOT_RUN.
+    Args:
+        devices: The devices of each node.
+        services: The values of `--service`.
+        output: A key of FORMATS.
+        summary: A file to append a Markdown report to.
     """
-    log_to_terminal("ERROR")  # the findings tell what the controllers warn about
+    log_to_terminal("ERROR")  # the findings already cover the controllers' warnings
     clock = VirtualClock("manual")
 
     async def command() -> int:
@@ -47,7 +51,7 @@ def run_try(
                 except ValueError as error:
                     raise UsageError(f"--service: {error}") from error
             await cluster.wait_ready()
-            findings = unreadable + await try_manifests(cluster, manifests)
+            findings = unreadable + await check_manifests(cluster, manifests)
         say(FORMATS[output](manifests, findings))
         if summary is not None:
             with summary.open("a") as file:
@@ -55,13 +59,14 @@ def run_try(
         return MISTAKES if any(finding.is_mistake for finding in findings) else 0
 
     try:
-        manifests, unreadable = read_manifests(sources)  # here, so that Ctrl-C ends waiting for standard input
+        # outside the event loop, so that Ctrl-C interrupts reading stdin
+        manifests, unreadable = read_manifests(sources)
         return run_command(
-            command, *KNOWN_ERRORS, ManifestError, program="apiserver", new_event_loop=clock.new_event_loop,
+            command, *KNOWN_ERRORS, ManifestError, prog="apiserver", new_event_loop=clock.new_event_loop,
             error_code=NOT_RUN,
         )  # fmt: skip
     except ManifestError as error:
         return fail(str(error), NOT_RUN)
-    except Exception:  # a defect
+    except Exception:  # a bug
         traceback.print_exc()
         return NOT_RUN

@@ -1,4 +1,4 @@
-"""`apiserver nodes`: runs only nodes."""
+"""`apiserver nodes`: runs simulated or real nodes against an existing API server."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.cli.clients import run_client
-from apiserver.cli.running import fail, take_turn
+from apiserver.cli.running import fail, lock_names
 from apiserver.client import Client, is_ready
 from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control, wait_for
 from apiserver.errors import ignoring
@@ -22,9 +22,11 @@ from kvcluster.terminal import say
 
 LOOPBACK = "127.0.0.1"
 REGISTER_S = 10.0
-"""Other programs on this machine, also those of other clusters, do not wait longer for nodes whose API server is gone."""
+"""How long the lock for choosing node names is held at most. Without a limit, nodes whose API server is gone would
+block other processes on the host, including those of other clusters.
+"""
 _NO_METRICS = (
-    "kubectl top and autoscalers do not see these nodes: the API server has no metrics.k8s.io. "
+    "kubectl top and HPAs do not see these nodes: the API server has no metrics.k8s.io. "
     "`apiserver up` has it, and `apiserver serve --node-metrics`."
 )
 
@@ -33,8 +35,12 @@ def run_nodes(
     kubeconfig: Path, count: int, number: int | None, runtime: str, host: str | None, rules: Path | None,
     devices: Sequence[str], control_socket: Path | None, log_level: str,
 ) -> int:  # fmt: skip
-    """number: of the first node; None: the lowest free one. host: see RealNodes; None: 127.0.0.1. control_socket: where to accept
-    commands for the nodes; None: nowhere. Returns the exit code.
+    """Runs the nodes and returns the exit code.
+
+    Args:
+        number: The number of the first node; None selects the lowest free one.
+        host: The kubelets' address (see RealNodes); None means 127.0.0.1.
+        control_socket: Where to serve the control API for the nodes; None disables it.
     """
     for flag, value in (("--rules", rules), ("--devices", devices)):
         if value and runtime != "simulated":
@@ -48,8 +54,8 @@ def run_nodes(
             is_simulated = check_runtime(runtime) == "simulated"
         except ValueError as cause:
             raise UsageError(str(cause)) from cause
-        with ExitStack() as turn:
-            first = await _choose(client, count, turn, are_real=not is_simulated) if number is None else number
+        with ExitStack() as name_lock:
+            first = await _choose(client, count, name_lock, are_real=not is_simulated) if number is None else number
             say(f"running node-{first}" + (f" to node-{first + count - 1}" if count > 1 else ""), flush=True)
             if not await _has_metrics(client):
                 say(_NO_METRICS, flush=True)
@@ -72,13 +78,13 @@ def run_nodes(
                 running = nodes.run()
                 registered = _wait_ready(client, f"node-{first}")
             async with serve_control(control_socket, control) if control_socket else nullcontext():
-                await _run(running, registered, turn)
+                await _run(running, registered, name_lock)
 
     return run_client(kubeconfig, log_level, "kubelet/kvcluster", start)
 
 
 def _find_problem(host: str) -> str:
-    """Why kubelets cannot listen on this address; "" if they can."""
+    """Returns why kubelets cannot listen on this address; "" if they can."""
     try:
         if ip_address(host).is_unspecified:
             return "expected the address that the API server connects to"
@@ -97,18 +103,18 @@ async def _has_metrics(client: Client) -> bool:
     return False
 
 
-async def _choose(client: Client, count: int, turn: ExitStack, *, are_real: bool) -> int:
-    """The number of the first free node. Programs that start together choose one after the other."""
-    await find_free_nodes(client, count, are_real=are_real)  # waits for the server, while others may choose
-    await take_turn(tempfile.gettempdir(), turn)
+async def _choose(client: Client, count: int, name_lock: ExitStack, *, are_real: bool) -> int:
+    """Returns the number of the first free node. A lock serializes processes that start concurrently."""
+    await find_free_nodes(client, count, are_real=are_real)  # waits for the server before taking the lock
+    await lock_names(tempfile.gettempdir(), name_lock)
     return await find_free_nodes(client, count, are_real=are_real)
 
 
-async def _run(running: Coroutine[Any, Any, None], registered: Coroutine[Any, Any, Any], turn: ExitStack) -> None:
-    """Runs nodes until cancelled. Ends the turn when they are registered, or at the latest after REGISTER_S."""
-    asyncio.get_running_loop().call_later(REGISTER_S, turn.close)
+async def _run(running: Coroutine[Any, Any, None], registered: Coroutine[Any, Any, Any], name_lock: ExitStack) -> None:
+    """Runs nodes until cancelled. Releases the lock when they are registered, or after REGISTER_S at the latest."""
+    asyncio.get_running_loop().call_later(REGISTER_S, name_lock.close)
     registering = asyncio.create_task(registered)
-    registering.add_done_callback(lambda _: turn.close())
+    registering.add_done_callback(lambda _: name_lock.close())
     try:
         await running
     finally:

@@ -1,4 +1,7 @@
-"""The flags of `apiserver up`, and those that it shares with `nodes` and `scheduler`. The server's are in apiserver/config.py."""
+"""The flags of `apiserver up`, some of which `nodes` and `scheduler` share.
+
+The flags of the API server are in apiserver/config.py.
+"""
 
 from pathlib import Path
 from typing import Annotated, NamedTuple
@@ -9,8 +12,8 @@ from apiserver.config import ApiServerConfig, Cloud, Runtime
 from kvcluster.configuration.settings import LIST, Flag
 
 RUNTIMES = (
-    "How pods run: simulated (they only have a status), process (as programs that are installed on this machine), or cri (as "
-    "containers of real images, with containerd). Programs have your permissions, so `up` then turns on --tls and "
+    "How pods run: simulated (they only have a status), process (as binaries that are installed on the host), or cri (as "
+    "containers of real images, with containerd). Such pods run with your permissions, so `up` then turns on --tls and "
     "--authorization-mode RBAC."
 )
 
@@ -29,10 +32,10 @@ class RuntimeOptions(NamedTuple):
 
     @property
     def name(self) -> str:
-        """As in apiserver.cluster.runtimes. Raises typer.BadParameter."""
+        """The internal runtime name (see apiserver.cluster.runtimes). Raises typer.BadParameter."""
         if self.socket is not None and self.kind != "cri":
             raise typer.BadParameter("--runtime-socket is for --runtime cri")
-        from apiserver.cluster import name_runtime  # here, because --help loads no cluster
+        from apiserver.cluster import name_runtime  # lazy: --help must not load a cluster
 
         return name_runtime(self.kind, self.socket)
 
@@ -48,7 +51,7 @@ class SchedulerOptions(NamedTuple):
 
 
 class UpOptions(NamedTuple):
-    """What `apiserver up` starts, and what it prints."""
+    """The options of `apiserver up`."""
 
     nodes: Annotated[
         int | None, Flag("Number of nodes. Default: 3, or none with --from-snapshot.", min=0, max=5000)
@@ -63,7 +66,7 @@ class UpOptions(NamedTuple):
     ] = ()
     runtime: RuntimeOptions = RuntimeOptions()
     members: Annotated[int, Flag("Number of members of the etcd-compatible store: 1 or 3.", alias="replicas")] = 1
-    processes: Annotated[bool, Flag("Run each part as a process of its own.")] = False
+    processes: Annotated[bool, Flag("Run each component in its own process.")] = False
     data_dir: Annotated[
         Path | None,
         Flag("Directory to keep the data in, for the next `up`; implies --processes. Default: in memory only."),
@@ -71,7 +74,7 @@ class UpOptions(NamedTuple):
     from_snapshot: Annotated[
         Path | None,
         Flag(
-            "Begin with the data of this etcd backup, also of a real cluster. Without --nodes, neither scheduler nor controllers "
+            "Restore this etcd snapshot, which may be from a real cluster. Without --nodes, neither scheduler nor controllers "
             "run, so that nothing changes while you look around.",
             metavar="FILE",
         ),
@@ -99,30 +102,32 @@ class UpOptions(NamedTuple):
     scheduler: SchedulerOptions = SchedulerOptions()
     controllers: Annotated[
         tuple[str, ...],
-        Flag('Controllers to run, separated by commas: "*" is all of them, "-NAME" leaves one out, "" is none.', LIST),
+        Flag('Controllers to run, separated by commas: "*" is all of them, "-NAME" disables one, "" is none.', LIST),
     ] = ("*",)
     cloud: Annotated[
         Cloud,
         Flag(
-            "What gives Services of type LoadBalancer an address if the nodes are simulated: simulated, or none. Real nodes have "
-            "the cloud of this machine."
+            "Cloud provider for Services of type LoadBalancer on simulated nodes: simulated, or none. Real nodes use"
+            "the local cloud provider."
         ),
     ] = "simulated"
-    time: Annotated[
-        str, Flag("How the cluster's time passes: real, manual (only by a test), or auto (waits are skipped).")
-    ] = "real"
+    time: Annotated[str, Flag("Clock mode: real, manual (only a test advances it), or auto (waits are skipped).")] = (
+        "real"
+    )
     seed: Annotated[
-        int | None, Flag("Number that gives the same uids, names, addresses and placements in every run.")
+        int | None, Flag("Random seed: gives the same UIDs, names, addresses and placements in every run.")
     ] = None
     test_api: Annotated[
-        bool, Flag("Let tests fail requests, lose nodes, move the time and reset the cluster over HTTP.")
+        bool, Flag("Serve the test API: inject faults, advance the clock and reset the cluster over HTTP.")
     ] = False
     json: Annotated[bool, Flag("Print only one line when the nodes are Ready: the addresses, as JSON.")] = False
-    ready_file: Annotated[Path | None, Flag("File for that line. It exists while the cluster can be used.")] = None
+    ready_file: Annotated[Path | None, Flag("File to write that JSON to. It exists while the cluster is usable.")] = (
+        None
+    )
     ends_with_stdin: Annotated[
         bool,
         Flag(
-            "End when standard input is closed, as happens when the program that started this one ends.",
+            "Exit when standard input is closed, as happens when the parent process exits.",
             name="end-with-stdin",
         ),
     ] = False
@@ -130,7 +135,7 @@ class UpOptions(NamedTuple):
 
     @property
     def has_processes(self) -> bool:
-        """Whether each part runs as a process of its own."""
+        """Whether each component runs in its own process."""
         return self.processes or self.data_dir is not None
 
     @property
@@ -140,7 +145,7 @@ class UpOptions(NamedTuple):
 
     @property
     def has_system_pods(self) -> bool:
-        """Whether the control plane is shown as pods. Tests that count pods, and the data of a snapshot, are not disturbed."""
+        """Whether the control plane gets mirror pods. They would disturb tests that count pods, and snapshot data."""
         return bool(self.node_count) and self.from_snapshot is None and self.time == "real" and not self.test_api
 
     @property

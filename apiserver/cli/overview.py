@@ -27,7 +27,7 @@ def new_table(title: str, *columns: str) -> Table:
 
 
 def draw_bar(used: int, capacity: int, width: int = 20) -> str:
-    """The share that is used, as a bar and as a number."""
+    """Renders utilization as a bar and a percentage."""
     share = used / capacity if capacity else 0.0
     full = min(round(share * width), width)
     return f"{'█' * full}{'·' * (width - full)} {share:4.0%}"
@@ -68,12 +68,12 @@ def _pods_table(pods: list[dict[str, Any]]) -> Table:
     return table
 
 
-def _runs_programs(node: dict[str, Any]) -> bool:
+def _is_real(node: dict[str, Any]) -> bool:
     return not node["status"]["nodeInfo"]["containerRuntimeVersion"].startswith("simulated:")
 
 
 def _clients_line() -> str:
-    """How to get kubectl and etcdctl in another terminal; "" if they are installed there."""
+    """Returns a hint on how to get kubectl and etcdctl in another terminal; "" if they are on the PATH."""
     directory = Path(sys.executable).parent
     if sys.prefix != sys.base_prefix and (directory / "kubectl").exists():
         return f"  export PATH={directory}:$PATH   # kubectl and etcdctl\n"
@@ -91,11 +91,13 @@ async def show_overview(client: Client, addresses: Addresses) -> None:
     console.print(_nodes_table(nodes, pods))
     if pods:
         console.print(_pods_table(pods))
-    if addresses.url.startswith("https:") and any(map(_runs_programs, nodes)):
-        say("Pods run programs with your permissions, so clients need the kubeconfig's certificate (HTTPS and RBAC).\n")
-    say(f"To see the cluster, open {addresses.page_url}")
+    if addresses.url.startswith("https:") and any(map(_is_real, nodes)):
+        say(
+            "Pods run processes with your permissions, so clients need the kubeconfig's certificate (HTTPS and RBAC).\n"
+        )
+    say(f"To see the cluster, open {addresses.dashboard_url}")
     console.print("To use it from another terminal:")
-    # For copying: printed without wrapping and colours.
+    # Meant for copying, so printed without wrapping or colors.
     say(f"{_clients_line()}  export KUBECONFIG={addresses.kubeconfig}")
     say("  kubectl get pods -o wide")
     files = f" --cacert {tls.ca_file} --cert {tls.cert_file} --key {tls.key_file}" if tls.cert_file else ""

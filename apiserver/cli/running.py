@@ -1,4 +1,4 @@
-"""Runs a command with logging, and prints errors in one line. SIGINT and SIGTERM cancel it."""
+"""Runs a CLI command: sets up logging, prints one-line errors, and cancels on SIGINT or SIGTERM."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from kvcluster.process.private_dir import try_lock
 from kvcluster.terminal import log_to_terminal
 
 LEVELS = ("debug", "info", "warning", "error")
-TURN_S = 60.0
-TURN_POLL_S = 0.05
+LOCK_TIMEOUT_S = 60.0
+LOCK_POLL_S = 0.05
 
 
 def run_command(
@@ -24,9 +24,11 @@ def run_command(
     stop_s: float = running.STOP_S,
     new_event_loop: running.LoopFactory | None = None,
 ) -> int:
-    """Returns the exit code. errors: exceptions that are printed in one line, without a traceback.
+    """Runs a command and returns its exit code.
 
-    stop_s: how long stopping may take; commands that end other processes need more time.
+    Args:
+        errors: The exceptions that are printed as one line, without a traceback.
+        stop_s: The shutdown timeout. Commands that stop other processes need a longer one.
     """
     if log_level not in LEVELS:
         return fail(f"--log-level {log_level}: expected one of {', '.join(LEVELS)}", 2)
@@ -36,7 +38,7 @@ def run_command(
         await command()
         return 0
 
-    return running.run_command(run, *errors, stop_s=stop_s, program="apiserver", new_event_loop=new_event_loop)
+    return running.run_command(run, *errors, stop_s=stop_s, prog="apiserver", new_event_loop=new_event_loop)
 
 
 def fail(text: str, code: int) -> int:
@@ -44,14 +46,13 @@ def fail(text: str, code: int) -> int:
     return running.fail(text, code, "apiserver")
 
 
-async def take_turn(directory: str | Path, turn: ExitStack) -> None:
-    """Waits until no other command with this directory is choosing free names, for its files or nodes. Others wait until `turn` is
-    closed.
+async def lock_names(directory: str | Path, name_lock: ExitStack) -> None:
+    """Locks a directory while a command chooses free names for files or nodes. Closing `name_lock` releases the lock.
 
-    Goes on after TURN_S: some file systems have no locks.
+    Continues without the lock after LOCK_TIMEOUT_S, because some file systems do not support locks.
     """
-    for _ in range(int(TURN_S / TURN_POLL_S)):
+    for _ in range(int(LOCK_TIMEOUT_S / LOCK_POLL_S)):
         if (lock := try_lock(directory)) is not None:
-            turn.callback(os.close, lock)
+            name_lock.callback(os.close, lock)
             return
-        await asyncio.sleep(TURN_POLL_S)
+        await asyncio.sleep(LOCK_POLL_S)

@@ -1,4 +1,4 @@
-"""`apiserver scheduler`: runs only the scheduler; and `apiserver scheduler simulate`."""
+"""`apiserver scheduler` and `apiserver scheduler simulate`. Upstream: cmd/kube-scheduler."""
 
 from __future__ import annotations
 

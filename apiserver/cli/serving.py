@@ -1,4 +1,4 @@
-"""`apiserver serve`: runs only the API server."""
+"""`apiserver serve`: runs the API server on its own. Upstream: cmd/kube-apiserver."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import kvcluster
 from apiserver.cli.options import with_tls
 from apiserver.cli.running import run_command
 from apiserver.client import Client
-from apiserver.cluster import Records, StoreControl, pass_on, write_kubeconfig
+from apiserver.cluster import Records, StoreControl, forward_request, write_kubeconfig
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
@@ -33,7 +33,7 @@ def run_serve(
     etcd_servers: str, store_tls: TlsConfig, config: ApiServerConfig, admin_kubeconfig: Path | None,
     control_socket: Path | None, log_level: str,
 ) -> int:  # fmt: skip
-    """control_socket: of the program that runs the rest of the cluster. Returns the exit code."""
+    """Runs the API server and returns the exit code. `control_socket` belongs to the cluster's supervisor process."""
 
     async def command() -> None:
         endpoints = split_list(etcd_servers)
@@ -46,7 +46,7 @@ def run_serve(
         except ValueError as cause:
             await store.close()
             raise UsageError(str(cause)) from cause
-        control = partial(pass_on, control_socket) if control_socket else StoreControl(store, store_tls).answer
+        control = partial(forward_request, control_socket) if control_socket else StoreControl(store, store_tls).handle
         server.control = Records(server.registry, store, lambda: Client(server.in_process_transport())).before(control)
         try:
             await server.start()

@@ -1,4 +1,4 @@
-"""`apiserver scheduler simulate`: shows where the scheduler would put pods, and why, without a cluster."""
+"""`apiserver scheduler simulate`: shows where the scheduler would place pods, and why, without a cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kvcluster.terminal import new_console
 
 
 def _read(path: Path, kind: str) -> list[dict[str, Any]]:
-    """The objects in a file, including the items of Lists. kind: for objects without a kind. Raises UsageError."""
+    """Returns the objects in a file, with Lists flattened. `kind` is the default kind. Raises UsageError."""
     try:
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         documents = [each for each in yaml.load_all(read_file(path), loader) if each]
@@ -31,7 +31,7 @@ def _read(path: Path, kind: str) -> list[dict[str, Any]]:
 
 
 def _check(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> None:
-    """Raises UsageError, which names the first object that the scheduler cannot read."""
+    """Raises UsageError for the first object that the scheduler cannot parse."""
     for obj, parse in [*((node, NodeInfo) for node in nodes), *((pod, PodInfo) for pod in pods)]:
         try:
             parse(obj if "name" in obj["metadata"] else {**obj, "metadata": {**obj["metadata"], "name": "?"}})
@@ -70,7 +70,10 @@ def _print_nodes(console: Console, nodes: list[NodeInfo]) -> None:
 def run_simulation(
     node_files: list[Path], pod_files: list[Path], config: SchedulerConfig, *, again: bool, with_scores: bool
 ) -> int:
-    """Returns the exit code: 1 if a pod fits nowhere. pod_files: if empty, the pods are in node_files. Raises UsageError."""
+    """Returns the exit code: 1 if a pod is unschedulable. Raises UsageError.
+
+    If `pod_files` is empty, the pods are read from `node_files`.
+    """
     beside_nodes = [obj for path in node_files for obj in _read(path, "Node")]
     beside_pods = [obj for path in pod_files for obj in _read(path, "Pod")] if pod_files else beside_nodes
     nodes = [obj for obj in beside_nodes if obj["kind"] == "Node"]

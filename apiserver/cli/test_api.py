@@ -1,4 +1,4 @@
-"""Serves the methods of LocalCluster over HTTP, for tests in other languages: `apiserver up --test-api`.
+"""The test API (`apiserver up --test-api`): LocalCluster's methods over HTTP, for tests in other languages.
 
     POST /advance             {"minutes": 6}                                kube.advance(minutes=6)
     POST /fail                {"verb": "create", "resource": "jobs"}        kube.fail(verb="create", resource="jobs")
@@ -10,10 +10,10 @@
     GET  /                                                                  the methods and their arguments
 
 Every method has a path. It takes the arguments of the Python method, and returns the result as JSON. A method that waits, such as
-`advance`, is cancelled when its client hangs up.
+`advance`, is cancelled when its client disconnects.
 Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST /restore {"snapshot": "2"}.
 
-The server listens on a loopback address, and its URL contains a secret (docs/decisions/0021-secret-in-the-test-api-url.md).
+The server listens on a loopback address, and has a capability URL (docs/decisions/0021-secret-in-the-test-api-url.md).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
 from aiohttp import web
 
-from apiserver.cluster import HOST, AsyncLocalCluster, ClusterSnapshot, LocalCluster, SecretAddress
+from apiserver.cluster import HOST, AsyncLocalCluster, CapabilityUrl, ClusterSnapshot, LocalCluster
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.server.fault_injection import FaultRule, LoggedRequest
@@ -40,33 +40,33 @@ from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
 MAX_SNAPSHOTS = 100
-"""Above this number, the oldest is deleted."""
-QUESTIONS = (["filter"], ["count"])
-"""Methods that GET may call: they change nothing."""
+"""Beyond this number, the oldest snapshot is deleted."""
+READ_ONLY = (["filter"], ["count"])
+"""The read-only methods, which GET may call."""
 TYPES = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
 STATUSES: dict[type[Exception], int] = {LookupError: 404, ValueError: 400, TimeoutError: 504, RuntimeError: 409}
 
 log = logging.getLogger(__name__)
 
 
-class Method(NamedTuple):
-    """A method to call. signature: the function that defines the arguments. call: takes the same arguments, without `self`."""
+class ApiMethod(NamedTuple):
+    """A method of the test API. `signature` defines its arguments; `call` takes the same arguments, without `self`."""
 
     signature: Callable[..., Any]
     call: Callable[..., Any]
 
 
-def _methods(target: object) -> dict[str, Method]:
-    """The public methods of a rule, a node, a selection of pods, or the journal."""
+def _methods(target: object) -> dict[str, ApiMethod]:
+    """Returns the public methods of a rule, a node, a pod selection, or the request log."""
     if isinstance(target, FaultRule | PodRule):
         names = [name for name in ("wait", "end") if hasattr(target, name)]
     else:
         names = [name for name, _ in inspect.getmembers(type(target), inspect.isfunction) if name[0] != "_"]
-    return {name: Method(getattr(target, name), getattr(target, name)) for name in names}
+    return {name: ApiMethod(getattr(target, name), getattr(target, name)) for name in names}
 
 
 def _fits(value: object, hint: Any) -> bool:
-    """Whether a value from JSON has this type."""
+    """Whether a JSON value matches a type hint."""
     kind = get_origin(hint) or hint
     if kind in (Union, UnionType):
         return any(_fits(value, each) for each in get_args(hint))
@@ -77,8 +77,8 @@ def _fits(value: object, hint: Any) -> bool:
     return isinstance(value, kind)
 
 
-def call_method(method: Method, arguments: dict[str, Any]) -> Any:
-    """Raises ValueError for an argument that the method does not have, that has another type, or that is missing."""
+def call_method(method: ApiMethod, arguments: dict[str, Any]) -> Any:
+    """Calls a method. Raises ValueError for an unknown, mistyped or missing argument."""
     hints = list_arguments(method.signature)
     known = {
         name: str if get_origin(hint) is Literal else hint for name, hint in hints.items()
@@ -98,22 +98,22 @@ def call_method(method: Method, arguments: dict[str, Any]) -> Any:
 
 
 class MethodServer:
-    """Handles the requests for `serve_methods`. The cluster runs in the same event loop."""
+    """The request handler of the test API. The cluster runs in the same event loop."""
 
     def __init__(self, cluster: AsyncLocalCluster) -> None:
         self._cluster = cluster
         self._ids = map(str, itertools.count(1))
         self._rules: dict[str, FaultRule | PodRule] = {}
         self._snapshots: dict[str, ClusterSnapshot] = {}
-        self.address = SecretAddress("that `apiserver up --json` prints as test_url")
+        self.address = CapabilityUrl("that `apiserver up --json` prints as test_url")
         self._methods = {
-            name: Method(method, partial(method.in_loop, cluster))
+            name: ApiMethod(method, partial(method.in_loop, cluster))
             for name, method in inspect.getmembers(LocalCluster, lambda member: hasattr(member, "in_loop"))
         }
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
         try:
-            status, result = 200, await self._answer(request)
+            status, result = 200, await self._dispatch(request)
         except StatusError as error:
             status, result = error.code, {"error": error.message}
         except Exception as error:
@@ -123,8 +123,8 @@ class MethodServer:
                 log.exception("%s", request.path.rpartition("/")[2])
         return web.json_response(result, status=status)
 
-    async def _answer(self, request: web.BaseRequest) -> Any:
-        """Checks the request, calls the method, and returns its result as JSON."""
+    async def _dispatch(self, request: web.BaseRequest) -> Any:
+        """Validates the request, calls the method, and returns its result as a JSON value."""
         path = self.address.open(request.path.rstrip("/"), request.url.host, request.remote)
         body = await request.read()
         if body and request.content_type != "application/json":
@@ -141,7 +141,7 @@ class MethodServer:
             return _describe(path[1], rule)
         if path == ["requests"]:
             path = ["requests", "filter"]
-        if request.method != "POST" and not (request.method == "GET" and path[-1:] in QUESTIONS):
+        if request.method != "POST" and not (request.method == "GET" and path[-1:] in READ_ONLY):
             raise StatusError(405, "MethodNotAllowed", "methods are called with POST", {})
         result = call_method(self._find(path, arguments), self._with_snapshot(arguments))
         if path in (["reset"], ["restore"]):
@@ -149,12 +149,14 @@ class MethodServer:
         return self._encode(await result if inspect.isawaitable(result) else result)
 
     async def _restore(self, restoring: Awaitable[None]) -> None:
-        """Goes on after the client has hung up: a cluster that is half restored has no scheduler."""
+        """Continues after the client disconnects, because a half-restored cluster has no scheduler."""
         await restoring
-        self._rules.clear()  # they have ended
+        self._rules.clear()  # restoring ends all rules
 
-    def _find(self, path: Sequence[str], arguments: dict[str, Any]) -> Method:
-        """The method with this path. Removes the arguments that select pods. Raises LookupError, which lists the methods."""
+    def _find(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
+        """Returns the method at this path, and pops the pod selection arguments. Raises LookupError, listing the
+        methods.
+        """
         match path:
             case ["rules", id, name]:
                 methods = _methods(self._rule(id))
@@ -164,9 +166,9 @@ class MethodServer:
                 methods = _methods(self._cluster.fleet.node(node).device(device))
             case ["pods", name]:
                 choice = {key: arguments.pop(key) for key in list_arguments(Fleet.pods) if key in arguments}
-                methods = _methods(call_method(Method(Fleet.pods, self._cluster.fleet.pods), choice))
+                methods = _methods(call_method(ApiMethod(Fleet.pods, self._cluster.fleet.pods), choice))
             case ["requests", name]:
-                methods = _methods(self._cluster.traffic.requests)
+                methods = _methods(self._cluster.fault_injector.requests)
             case _:
                 name, methods = "/".join(path), self._methods
         if name not in methods:
@@ -179,7 +181,7 @@ class MethodServer:
         return self._rules[id]
 
     def _with_snapshot(self, arguments: dict[str, Any]) -> dict[str, Any]:
-        """The arguments, with a snapshot in place of its id."""
+        """Returns the arguments with a snapshot ID replaced by its snapshot."""
         id = arguments.get("snapshot")
         if id is None:
             return arguments
@@ -188,7 +190,7 @@ class MethodServer:
         return {**arguments, "snapshot": self._snapshots[id]}
 
     def _encode(self, result: Any) -> Any:
-        """A result as JSON. Rules and snapshots get an id."""
+        """Converts a result to a JSON value. Rules and snapshots are assigned an ID."""
         if isinstance(result, FaultRule | PodRule):
             id = next(self._ids)
             self._rules[id] = result
@@ -203,7 +205,7 @@ class MethodServer:
             return {"name": result.name}
         if isinstance(result, LoggedRequest):
             return _describe_request(result)
-        if type(result) is list:  # a History is shown as text
+        if type(result) is list:  # not a subclass: a History is returned as a string
             return [self._encode(each) for each in result]
         return result if result is None or isinstance(result, dict | str | int | float) else str(result)
 
@@ -214,7 +216,7 @@ def _describe(id: str, rule: FaultRule | PodRule) -> dict[str, Any]:
 
 
 def _describe_request(request: LoggedRequest) -> dict[str, Any]:
-    """The fields of LoggedRequest; body: decoded, None if there is none or it is no longer kept."""
+    """Returns the fields of a LoggedRequest. `body` is decoded, or None if it is absent or no longer retained."""
     fields = (
         "number", "time_s", "duration_s", "verb", "group", "resource", "subresource", "namespace", "name", "method", "path",
         "query", "user", "user_agent", "status", "faults",
@@ -227,8 +229,8 @@ def _describe_request(request: LoggedRequest) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def serve_methods(cluster: AsyncLocalCluster) -> AsyncIterator[str]:
-    """Serves the methods inside the block, and gives their URL. `reset` goes back to the state of this moment."""
+async def serve_test_api(cluster: AsyncLocalCluster) -> AsyncIterator[str]:
+    """Serves the test API inside the block, and yields its URL. The current state becomes the baseline for `reset`."""
     await cluster.set_baseline()
     methods = MethodServer(cluster)
     server = web.Server(methods.handle, access_log=None, handler_cancellation=True)

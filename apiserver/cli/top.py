@@ -1,4 +1,4 @@
-"""`apiserver top`: shows a cluster at a glance: what is not ready and why, its members, nodes and pods."""
+"""`apiserver top`: a live overview of a cluster's unready objects, members, nodes and pods."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
 from apiserver.diagnosis.changes import ask_server, find_rejected
 from apiserver.diagnosis.known_objects import RESOURCES
-from apiserver.diagnosis.progress import Progress
+from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.readiness import find_state, rate_pod
 from apiserver.objects.kinds.core.pod_row import TABLE, pod_status
 from apiserver.objects.placement import count_resources, pod_requests
@@ -27,12 +27,12 @@ from kvcluster.terminal import clean, new_console
 
 REFRESH_S = 1.0
 FRAME_LINES = 6
-"""Lines of a table without its rows: title, empty lines, header, and how many rows are left out."""
+"""The lines that a table needs besides its rows: title, blank lines, header, and the count of omitted rows."""
 MIN_ROWS = 3
 MAX_UNREADY = 5
 BAR_WIDTH = 10
 STYLES = {"ready": "green", "done": "green", "ending": "yellow", "waiting": "yellow", "problem": "bold red"}
-"""Of pods, by rate_pod."""
+"""The style for each result of `rate_pod`."""
 
 
 def _draw_members(members: list[dict[str, Any]]) -> Table:
@@ -44,7 +44,7 @@ def _draw_members(members: list[dict[str, Any]]) -> Table:
 
 
 def _draw_nodes(nodes: Objects, pods: Objects, max_rows: int) -> Group:
-    """CPU and MEMORY: the share that the pods on the node request."""
+    """CPU and MEMORY show the requests of each node's pods as a share of its allocatable resources."""
     held: defaultdict[str, Objects] = defaultdict(list)
     for pod in pods:
         if not is_finished(pod):
@@ -92,7 +92,7 @@ def _draw_pods(pods: Objects, max_rows: int) -> Group:
 
 
 def _draw_devices(pod: Object) -> Text:
-    """The devices of the pod's claims, such as "gpu-0 gpu-1"; unhealthy ones in red."""
+    """Renders the devices of the pod's ResourceClaims, such as "gpu-0 gpu-1". Unhealthy devices are red."""
     health = {
         device["resourceID"].rpartition("/")[2]: device.get("health")
         for container in (pod.get("status") or {}).get("containerStatuses") or ()
@@ -110,7 +110,7 @@ def _with_rest(table: Table, count: int) -> Group:
 
 def _draw_unready(known: dict[str, Objects]) -> list[Text]:
     """A line for each object that is not ready."""
-    unready = [each for each in Progress(known).find_unready() if not each.obstacle.is_working]
+    unready = [each for each in ReadinessExplainer(known).find_unready() if not each.obstacle.is_working]
     lines = [Text(clean(str(each)), "red", no_wrap=True, overflow="ellipsis") for each in unready[:MAX_UNREADY]]
     return (
         [*lines, Text(f" … and {len(unready) - MAX_UNREADY} more: `apiserver why`", "dim")]
@@ -120,7 +120,13 @@ def _draw_unready(known: dict[str, Objects]) -> list[Text]:
 
 
 def _draw(store: Object, known: dict[str, Objects], height: int) -> Group:
-    """store: from /kvcluster/members. known: the objects that the user may see, by kind. height: in lines."""
+    """Renders one screen.
+
+    Args:
+        store: The response of /kvcluster/members.
+        known: The objects that the user may read, by kind.
+        height: The terminal's height in lines.
+    """
     nodes = known.get("Node")
     pods = known["Pod"]
     members = store.get("members", [])
@@ -137,7 +143,7 @@ def _draw(store: Object, known: dict[str, Objects], height: int) -> Group:
 
 
 def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
-    """Refreshes the tables until Ctrl-C; prints them once, with all rows, if the output is no terminal. Returns the exit code."""
+    """Refreshes the tables until Ctrl-C; without a terminal, prints all rows once. Returns the exit code."""
 
     async def command(client: Client) -> int:
         rejected = await find_rejected(client, RESOURCES, namespace)

@@ -1,6 +1,7 @@
-"""`apiserver up`: starts a cluster, applies manifests, waits for their pods, prints an overview, and runs until Ctrl-C.
+"""`apiserver up`: starts a cluster, applies manifests, waits for their pods, and runs until Ctrl-C.
 
-At the end the kubeconfig, the ready file and the store's unix sockets are removed again.
+It prints an overview once the cluster is ready. On exit, it removes the kubeconfig, the ready file and the store's Unix
+sockets.
 """
 
 from __future__ import annotations
@@ -19,13 +20,12 @@ from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.clusters import KUBECONFIG
 from apiserver.cli.options import UpOptions, with_tls
-from apiserver.cli.running import fail, run_command, take_turn
+from apiserver.cli.running import fail, lock_names, run_command
 from apiserver.cli.scheduling import load_scheduler_config
 from apiserver.client import STDIN
 from apiserver.cluster import (
-    STILL_S,
+    STALL_S,
     AsyncLocalCluster,
-    DashboardServer,
     ManifestError,
     ObjectCommands,
     ProcessFailed,
@@ -40,16 +40,17 @@ from apiserver.cluster import (
     write_kubeconfig,
 )
 from apiserver.config import ApiServerConfig
+from apiserver.dashboard import DashboardServer
 from apiserver.diagnosis.readiness import name_of
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds import catalog
 from apiserver.scheduler import PluginError
-from apiserver.server import is_loopback
 from apiserver.server.registry import find_unreadable
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.configuration.settings import arguments_of
-from kvcluster.process.child import end_with_stdin
+from kvcluster.process.child import exit_with_stdin
+from kvcluster.process.listening import is_loopback
 from kvcluster.process.private_dir import PrivateDir, is_locked, keep_private, try_lock, write_private_file
 from kvcluster.process.user_files import read_text_file
 from kvcluster.terminal import say
@@ -57,11 +58,11 @@ from kvcluster.timing.virtual_clock import VirtualClock
 
 API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"
-"""In Kubernetes, kubelets create the pods that stand for the control plane."""
+"""In Kubernetes, kubelets create the mirror pods of the control plane."""
 MAX_NAMES = 20
-"""How many unreadable objects of a snapshot are named for each reason."""
+"""How many unreadable objects of a snapshot are listed for each reason."""
 PROCESSES_STOP_S = 30.0
-"""Unresponsive processes are killed after 6 s, but a busy machine may need longer. A second Ctrl-C ends the command at once."""
+"""Unresponsive processes are killed after 6 s, but a busy host may need longer. A second Ctrl-C exits at once."""
 
 
 def _is_free(host: str, port: int) -> bool:
@@ -84,7 +85,7 @@ def _choose_port(options: UpOptions) -> int:
 def _build(
     options: UpOptions, runtime: str, directory: Path, clock: VirtualClock | None
 ) -> AsyncLocalCluster | SupervisedCluster:
-    """Creates the cluster, in this process or as several processes. directory: for the store's unix sockets."""
+    """Creates the cluster, in this process or as several processes. `directory` holds the store's Unix sockets."""
     if options.members not in (1, 3):
         raise UsageError(f"--members {options.members}: the store has 1 member or 3")
     server = with_tls(options.server)
@@ -122,9 +123,10 @@ def _build(
 
 
 async def _show_snapshot(store_urls: Sequence[str], tls: TlsConfig, *, is_idle: bool) -> None:
-    """Says what the cluster does with the data of --from-snapshot, and which objects cannot be read.
+    """Reports how the cluster treats the data of --from-snapshot, and which objects are unreadable.
 
-    Prints to stderr, which `--json` and `--detach` show, too. is_idle: there is no scheduler, controller or node.
+    Prints to stderr, which is also visible with `--json` and `--detach`. `is_idle` means that no scheduler, controllers
+    or nodes run.
     """
     by_reason: defaultdict[str, list[str]] = defaultdict(list)
     async with await kvcluster.connect(store_urls, tls=tls) as store:
@@ -145,45 +147,45 @@ async def _finish(what: str, waiting: Awaitable[object]) -> None:
     try:
         await waiting
     except TimeoutError:
-        raise ProcessFailed(f"not all {what} are ready, and for {STILL_S:.0f} s there was no progress") from None
+        raise ProcessFailed(f"not all {what} are ready, and for {STALL_S:.0f} s there was no progress") from None
 
 
 async def _failure(cluster: AsyncLocalCluster | SupervisedCluster) -> None:
-    """Waits until a part of the cluster fails, and raises its error."""
+    """Waits until a component fails, and raises its error."""
     if isinstance(cluster, SupervisedCluster):
         raise ProcessFailed(await cluster.wait_failed())
     assert cluster.failed is not None
     await cluster.failed
 
 
-def _serve_test_api(
+def _maybe_serve_test_api(
     cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions
 ) -> AbstractAsyncContextManager[str]:
-    """Serves the methods of a test cluster, and gives their URL; without --test-api, an empty one."""
+    """Serves the test API and yields its URL; yields "" without --test-api."""
     if not options.test_api or not isinstance(cluster, AsyncLocalCluster):
         return nullcontext("")
-    from apiserver.cli.test_api import serve_methods  # here, because loading aiohttp takes a third of the start
+    from apiserver.cli.test_api import serve_test_api  # lazy: loading aiohttp takes a third of the startup
 
-    return serve_methods(cluster)
+    return serve_test_api(cluster)
 
 
 async def _bring_up(
     cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions, kubeconfig: Path, objects: list[dict[str, Any]],
-    turn: ExitStack,
+    name_lock: ExitStack,
 ) -> None:  # fmt: skip
-    """turn: is closed when the files of the cluster have their names."""
-    async with cluster, AsyncExitStack() as parts:
+    """Runs the cluster. Releases `name_lock` once the cluster's files exist."""
+    async with cluster, AsyncExitStack() as stack:
         write_kubeconfig(kubeconfig, cluster.url, cluster.credentials, holds=True)
-        turn.close()
+        name_lock.close()
         try:
             client = cluster.client()
-            # The nodes first, so that pods are spread over all of them.
+            # Wait for the nodes first, so that pods are spread over all of them.
             await _finish("nodes", wait_nodes(client, options.node_count, options.controllers))
             await _finish("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
             if options.from_snapshot is not None:
                 await _show_snapshot(cluster.store_urls, cluster.store_tls, is_idle=options.is_idle)
             if options.has_system_pods:
-                await parts.enter_async_context(keep_system_pods(client.acting_as(KUBELET_AGENT)))
+                await stack.enter_async_context(keep_system_pods(client.acting_as(KUBELET_AGENT)))
             applied = await ObjectCommands(client).apply(objects)
             for obj in applied:
                 if not options.json:
@@ -192,14 +194,20 @@ async def _bring_up(
                 unready = await wait_workloads(client, applied)
                 for each in unready:
                     say(f"{name_of(each.object, each.kind)} is not ready: {each.obstacle}", file=sys.stderr)
-            page = await parts.enter_async_context(DashboardServer(client))
-            async with _serve_test_api(cluster, options) as test_url:
+            dashboard = await stack.enter_async_context(DashboardServer(client))
+            async with _maybe_serve_test_api(cluster, options) as test_url:
                 addresses = Addresses(
-                    cluster.url, cluster.store_urls, cluster.store_tls, str(kubeconfig), os.getpid(), page.url, test_url
+                    cluster.url,
+                    cluster.store_urls,
+                    cluster.store_tls,
+                    str(kubeconfig),
+                    os.getpid(),
+                    dashboard.url,
+                    test_url,
                 )
                 if options.ready_file is not None:
                     write_private_file(options.ready_file, addresses.to_json() + "\n")
-                    try_lock(options.ready_file)  # until this process ends
+                    try_lock(options.ready_file)  # held until this process exits
                 if options.json:
                     say(addresses.to_json(), flush=True)
                 else:
@@ -215,7 +223,7 @@ async def _bring_up(
 
 
 def _remove_stale_ready_file(path: Path) -> None:
-    """Removes the ready file of a run that was killed, or an empty file. Raises UsageError for every other file."""
+    """Removes an empty file, or the ready file of a killed run. Raises UsageError for any other file."""
     if not path.exists():
         return
     if is_locked(path):
@@ -257,19 +265,19 @@ def run_up(options: UpOptions, log_level: str) -> int:
     async def command() -> None:
         if options.ready_file is not None:
             _remove_stale_ready_file(options.ready_file)
-        with PrivateDir() as private, ExitStack() as turn:
+        with PrivateDir() as private, ExitStack() as name_lock:
             wanted = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
             kubeconfig = wanted.absolute()
             if wanted == KUBECONFIG:
                 os.makedirs(kubeconfig.parent, exist_ok=True)
-                await take_turn(kubeconfig.parent, turn)
+                await lock_names(kubeconfig.parent, name_lock)
                 kubeconfig = free_kubeconfig(kubeconfig)
                 keep_private(kubeconfig.parent)
             keep_private(kubeconfig)  # before pods run, because the file is written after their nodes have started
-            await _bring_up(_build(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, turn)
+            await _bring_up(_build(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, name_lock)
 
     if options.ends_with_stdin:
-        end_with_stdin()
+        exit_with_stdin()
     known = (*KNOWN_ERRORS, ManifestError, ProcessFailed, PluginError, ValueError)
     return run_command(
         command, log_level, *known, stop_s=PROCESSES_STOP_S if options.has_processes else STOP_S,

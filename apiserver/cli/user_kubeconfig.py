@@ -1,4 +1,4 @@
-"""`apiserver kubeconfig`: creates a kubeconfig for a user, with a certificate signed by the CA in a server's --cert-dir."""
+"""`apiserver kubeconfig`: issues a kubeconfig with a client certificate from the CA in a server's --cert-dir."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvcluster.security.pki import PkiError, issue_client
 
 
 def run_kubeconfig(server: str, cert_dir: Path, user: str, groups: list[str], out: Path | None) -> int:
-    """Prints the kubeconfig, or writes it to `out`, readable for its owner only. Returns the exit code."""
+    """Prints the kubeconfig, or writes it to `out` with mode 0600. Returns the exit code."""
     if not server.startswith("https://"):
         return fail(f"--server {server}: client certificates need an https:// URL", 2)
     try:

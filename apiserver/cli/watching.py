@@ -1,4 +1,4 @@
-"""`apiserver watch`: prints a line for each thing that happens in a cluster, such as
+"""`apiserver watch`: streams a cluster's activity, one line for each change.
 
 kube-scheduler            binds    pod/web-7957                          to node-1
 """
@@ -33,17 +33,21 @@ RESOURCES = {
     "Service": "services",
     "EndpointSlice": "discovery.k8s.io/v1/endpointslices",
 }
-"""What is watched, by kind. Owners come before what they own."""
-WIDTHS = (28, 8, 36, 0)
-"""Of actor, verb, object and detail."""
+"""The watched resources, by kind. Owners come before their dependents."""
+WIDTHS = (28, 10, 36, 0)
+"""The column widths of actor, verb, object and detail."""
 MAX_PAST = 20
-"""How many lines about the last minutes come first."""
+"""How many lines of recent history are printed first."""
 STYLES = {"scheduler": "magenta", "controller": "blue", "kubelet": "green"}
 
 
 class Filter(NamedTuple):
-    """What to show. object: "pods" or "deployment/web"; with its name, also what belongs to it. namespace: None for all. actor: a
-    part of the name, in any case.
+    """Selects the changes to show.
+
+    Attributes:
+        object: A resource such as "pods", or an object such as "deployment/web", which includes its dependents.
+        namespace: None means all namespaces.
+        actor: A case-insensitive substring of the author's name.
     """
 
     object: str
@@ -52,8 +56,9 @@ class Filter(NamedTuple):
 
 
 class _Wanted:
-    """Chooses the objects of a resource; or one object with what belongs to it, such as its ReplicaSets and their pods, or the
-    pods of a node.
+    """Selects the objects of a resource, or one object with its dependents.
+
+    Dependents are, for example, a Deployment's ReplicaSets and their pods, or the pods on a node.
     """
 
     def __init__(self, kind: str, name: str) -> None:
@@ -63,7 +68,7 @@ class _Wanted:
         """Whether the object exists, or has existed."""
 
     def has(self, change: ObjectChange) -> bool:
-        """Has to be called for each change, because it remembers owners: their dependents are deleted after them."""
+        """Must be called for every change, because it tracks owners, which are deleted before their dependents."""
         if not self._name:
             return self._kind in ("", change.kind)
         metadata = change.object["metadata"]
@@ -78,7 +83,7 @@ class _Wanted:
 
 
 class _Lines:
-    """The lines for changes, without those of which there is nothing to tell."""
+    """Renders changes as lines, and skips the uninteresting ones."""
 
     def __init__(self, wanted: _Wanted, actor: str) -> None:
         self._wanted = wanted
@@ -102,7 +107,7 @@ def _draw(activity: Activity, time_s: float) -> Text:
 
 
 async def _choose(client: Client, chosen: Filter) -> tuple[dict[str, str], str | None, _Wanted]:
-    """(resources by kind, their namespace, which of their objects to show). Raises ValueError for an unknown resource."""
+    """Returns the resources by kind, their namespace, and the selection. Raises ValueError for an unknown resource."""
     resources = dict(RESOURCES)
     namespace = chosen.namespace
     wanted = _Wanted("", "")
@@ -120,7 +125,7 @@ async def _choose(client: Client, chosen: Filter) -> tuple[dict[str, str], str |
 
 
 async def _follow(client: Client, chosen: Filter) -> AsyncIterator[Text]:
-    """The last lines, and then a line for each thing that happens."""
+    """Yields the recent history, and then a line for each new change."""
     resources, namespace, wanted = await _choose(client, chosen)
     lines = _Lines(wanted, chosen.actor)
     async with Changes(client, resources, namespace) as changes:
@@ -133,7 +138,7 @@ async def _follow(client: Client, chosen: Filter) -> AsyncIterator[Text]:
             yield line
         if not wanted.is_known:
             say(f"{chosen.object} does not exist yet", file=sys.stderr)
-        say("Ctrl-C ends it.", file=sys.stderr, flush=True)
+        say("Ctrl-C stops it.", file=sys.stderr, flush=True)
         async for batch in changes:
             for line in lines.draw(batch):
                 yield line

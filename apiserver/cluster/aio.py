@@ -1,15 +1,11 @@
-"""A whole cluster in the caller's event loop: store, API server, scheduler, controllers and nodes.
+"""AsyncLocalCluster: a store, API server, scheduler, controllers and nodes in the caller's event loop.
 
-    async with AsyncLocalCluster(nodes=3) as cluster:
-        cluster.url                       # http://127.0.0.1:PORT, for any Kubernetes client
-        client = cluster.client()         # in process, without sockets
+`LocalCluster` (sync.py) runs the same cluster in its own thread, for tests and scripts. The store has no TCP port by
+default (store_access.py); with `store_port=0`, any etcd client can connect to `cluster.store_url`.
 
-`LocalCluster` (sync.py) is the same in a thread of its own, for tests and scripts. The store has no TCP port by default
-(store_access.py); with `store_port=0`, `cluster.store_url` serves any etcd client.
-
-The components use the API server in process; the port is for other clients. A scheduler, controllers or nodes that fail are
-restarted (components.py). After repeated failures a component is given up: `failed` gets its error, and the others continue
-until `stop`.
+The components call the API server in process; its port is for external clients. A scheduler, controller manager or set
+of nodes that fails is restarted (components.py). After repeated failures the component stays down: `failed` receives
+its error, and the other components keep running until `stop`.
 """
 
 from __future__ import annotations
@@ -25,18 +21,18 @@ from apiserver.cluster.components import Component, Components
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.objects import WAIT_S, ObjectCommands
 from apiserver.cluster.records import Records
-from apiserver.cluster.runtimes import check_cloud, check_runtime, choose_parts, name_runtime, protect
+from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, name_runtime, protect
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.cluster.waiting import wait_nodes
 from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
-from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, Machine, try_devices
+from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, NodeSpec, try_devices
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import Scheduler, SchedulerConfig, check_config
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER, User
-from apiserver.server.fault_injection import Traffic
+from apiserver.server.fault_injection import FaultInjector
 from apiserver.server.http import Request, Response, Serve
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
@@ -55,18 +51,37 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
 
 NODES_AGENT = "kubelet/kvcluster"
 COLLECT_AFTER_S = 0.5
-"""Delay of the controller that collects garbage. It watches every resource, which is half of the work of a start."""
+"""Startup delay of the garbage collector controller. It watches every resource, which is half of the work of a start.
+"""
 
 
 class ClusterSnapshot(NamedTuple):
-    """The state of a cluster. machines: the simulated nodes with their devices, of which the store has only what they publish."""
+    """The state of a cluster at one moment, from `snapshot`. Pass it to `restore`, any number of times.
+
+    Attributes:
+        store: The contents of the store.
+        machines: The simulated nodes and their devices, of which the store holds only the published state. None if the
+            cluster has no simulated nodes.
+    """
 
     store: Snapshot
-    machines: Sequence[Machine] | None
+    machines: Sequence[NodeSpec] | None
 
 
 class AsyncLocalCluster:
-    """A cluster for development and tests, in the caller's event loop; `async with` starts and stops it."""
+    """A Kubernetes cluster that runs in the caller's event loop.
+
+    Use it in asyncio applications, or to call the API server in process, without sockets. For tests and scripts, prefer
+    `LocalCluster`, which has its own thread and a virtual clock. `async with` starts and stops the cluster; an instance
+    can be started only once.
+
+    Example:
+
+        async with AsyncLocalCluster(nodes=3) as cluster:
+            await cluster.wait_ready()
+            print(cluster.url)  # http://127.0.0.1:PORT, for any Kubernetes client
+            nodes, _ = await cluster.client().list_all("nodes")
+    """
 
     def __init__(
         self,
@@ -93,36 +108,49 @@ class AsyncLocalCluster:
         server: ApiServerConfig = ApiServerConfig(),
         tune_gc: bool = False,
     ) -> None:
-        """All arguments are optional.
+        """Configures the cluster without starting it.
 
-        nodes           number of nodes
-        time            "real"; "manual": it passes only by `advance`; "auto": waiting times are skipped. AsyncLocalCluster only
-                        takes "real", or the VirtualClock of its event loop
-        seed            gives the same uids, names, addresses and placements in every run; None: random
-        devices         of every simulated node: a preset such as "h100", a file, objects, or several of these (docs/devices.md)
-        runtime         how pods run: "simulated", or as programs, "process" or "cri" (docs/nodes.md)
-        runtime_socket  the unix socket of a running container runtime, for "cri"; None: the cluster starts containerd
-        members         number of members of the store, 1 or 3
-        host            address at which the API server listens
-        port            of the API server; 0: any free port
-        store_port      of the store's first member; 0: any free port; None: no port. With `tls` or `authorization`, clients need
-                        a certificate there: `store_tls` names the files
-        socket_dir      for the store's unix sockets (store.sock for the first member), which only this user can open
-        snapshot        a backup of etcd or of this store that the store begins with, also one of a real cluster
-        etcd_servers    URLs of an existing etcd v3 to use instead of a store of its own; `members` is then ignored
-        scheduler       its configuration; None: no scheduler, so that another (such as a real one) can take its place
-        controllers     names, as for kube-controller-manager's --controllers, and subclasses of Controller; None: no controllers
-        cloud           "simulated": Services of type LoadBalancer get an address if the nodes are simulated; "none": they wait
-        tls             serve HTTPS, with a certificate that is generated at the start; a short form of `access`
-        authorization   a mode such as "RBAC"; a short form of `access`. It implies TLS, because kubectl sends no credentials over
-                        plain HTTP
-        access          all settings of access control. By default the server speaks plain HTTP, and everybody may do everything
-        server          settings of the API server that have no argument here, such as its audit log
-        tune_gc         for thousands of pods: tunes the garbage collector of the whole process until the cluster stops.
-                        Long-lived objects are frozen (gc.freeze), also the caller's, whose reference cycles are not freed
-                        meanwhile. Ignored with `etcd_servers`
+        Args:
+            nodes: The number of nodes, which are named node-0, node-1, and so on.
+            time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
+                waiting times. `AsyncLocalCluster` accepts only "real" or the `VirtualClock` of its event loop.
+            seed: A random seed that gives the same UIDs, names, addresses and placements in every run. None means
+                random.
+            devices: The DRA devices of every simulated node: a preset such as "h100", a file, objects, or several of
+                these (docs/devices.md).
+            runtime: How pods run. "simulated" pods only have a status, "process" runs binaries of the host, and "cri"
+                runs containers (docs/nodes.md).
+            runtime_socket: The Unix socket of a running container runtime, for "cri". With None, the cluster starts
+                containerd.
+            members: The number of store members, 1 or 3.
+            host: The address that the API server listens on.
+            port: The port of the API server; 0 picks a free port.
+            store_port: The TCP port of the store's first member; 0 picks a free port, and None opens no port. With
+                `tls` or `authorization`, the port requires mTLS, and `store_tls` names the files.
+            socket_dir: A directory for the store's Unix sockets (store.sock for the first member). Only the current
+                user can open them.
+            snapshot: A snapshot file of etcd or kvcluster to restore at startup. It may be from a real cluster.
+            etcd_servers: The URLs of an external etcd v3 to use instead of the embedded store. `members` is then
+                ignored.
+            scheduler: The scheduler's configuration. None disables it, so that another scheduler, such as
+                kube-scheduler, can take its place.
+            controllers: The controllers to run: names, as for kube-controller-manager's --controllers, and subclasses
+                of `Controller`. None disables all controllers.
+            cloud: The cloud provider for simulated nodes. With "simulated", Services of type LoadBalancer get an
+                address; with "none", they stay pending.
+            tls: Whether to serve HTTPS, with a certificate that is generated at startup. A shorthand for `access`.
+            authorization: An authorization mode such as "RBAC". A shorthand for `access`. It implies TLS, because
+                kubectl sends no credentials over plain HTTP.
+            access: All TLS, authentication and authorization settings. By default, the server uses plain HTTP and
+                allows every request.
+            server: The remaining API server settings, such as the audit log.
+            tune_gc: Whether to tune Python's garbage collector for thousands of pods. This affects the whole process
+                until the cluster stops: long-lived objects are frozen (`gc.freeze`), including the caller's, whose
+                reference cycles are not freed meanwhile. Ignored with `etcd_servers`.
 
-        Raises TypeError and ValueError for an argument that does not exist or cannot be used.
+        Raises:
+            TypeError: An argument is unknown.
+            ValueError: A value is invalid, or conflicts with another argument.
         """
         if tls or authorization:
             access = access._replace(tls=True)
@@ -147,7 +175,9 @@ class AsyncLocalCluster:
         self._snapshot = snapshot
         self._etcd_servers = list(etcd_servers)
         self._scheduler = scheduler
-        self._controllers = None if controllers is None else choose_parts(controllers, nodes, runtime, self._access)
+        self._controllers = (
+            None if controllers is None else add_implied_controllers(controllers, nodes, runtime, self._access)
+        )
         self._has_cloud = check_cloud(cloud, nodes, runtime)
         if self._controllers is not None:
             from apiserver.controllers import choose_controllers
@@ -158,24 +188,24 @@ class AsyncLocalCluster:
         self._store: AsyncCluster | None = None
         self._kv: KvClient | None = None
         self._server: ApiServer | None = None
-        self._steerable = find_clock(time)
-        self._clock: TimerClock = self._steerable or LoopClock()
+        self._virtual_clock = find_clock(time)
+        self._clock: TimerClock = self._virtual_clock or LoopClock()
         self.components = Components(self._clock, self._component_failed)
         self._seed = seed
         self._fleet: Fleet | None = None
         self._real_nodes: RealNodes | None = None
         self._kubelet_socket = KubeletSocket()
         self._control: LocalControl | None = None
-        self._traffic: Traffic | None = None
+        self._fault_injector: FaultInjector | None = None
         self._manager: ControllerManager | None = None
         self._commands: ObjectCommands | None = None
-        self._page: DashboardServer | None = None
-        self._first: ClusterSnapshot | None = None
-        self._machines: Sequence[Machine] | None = None
+        self._dashboard: DashboardServer | None = None
+        self._baseline: ClusterSnapshot | None = None
+        self._machines: Sequence[NodeSpec] | None = None
         self._restoring = asyncio.Lock()
         self._records: Records | None = None
         self.failed: asyncio.Future[None] | None = None
-        """Set by `start`; gets the error of a component that was given up."""
+        """A future, created by `start`, that receives the error of a component that has failed permanently."""
         self.store_urls: list[str] = []
 
     async def __aenter__(self) -> AsyncLocalCluster:
@@ -197,27 +227,38 @@ class AsyncLocalCluster:
 
     @property
     def store_url(self) -> str:
-        """The URL of the store's first member, for etcd clients. Raises RuntimeError if the store has no port or socket."""
+        """The URL of the store's first member, for etcd clients.
+
+        Raises:
+            RuntimeError: The store has neither a port nor a socket. Pass `store_port=0`.
+        """
         if not self.store_urls:
             raise RuntimeError("the store has no port; use store_port=0")
         return self.store_urls[0]
 
     @property
     def store_tls(self) -> TlsConfig:
-        """The certificate files for `store_url`; empty if it needs none."""
+        """The client certificate files for `store_url`; empty if it requires none."""
         return TlsConfig() if self._store_access is None else self._store_access.client_tls
 
     @property
     def store(self) -> AsyncCluster:
-        """The embedded store, for example to inject faults."""
-        assert self._store is not None, "the cluster is not started, or its store is another's"
+        """The embedded store, for example for fault injection. Not available with `etcd_servers`."""
+        assert self._store is not None, "the cluster is not started, or it uses an external store"
         return self._store
 
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
-        """A kubeconfig for an administrator, or for another user, who may belong to groups.
+        """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
 
-        Another user gets a client certificate; or, on a server without access control, an entry that impersonates the user
-        (`as`), which Go clients understand.
+        Another user gets a client certificate. If the server has no access control, the kubeconfig impersonates the
+        user instead (`as`), which Go clients support.
+
+        Args:
+            user: The user name; "" means the administrator.
+            groups: The groups of that user.
+
+        Returns:
+            The kubeconfig as a dictionary.
         """
         if not user:
             return build_kubeconfig(self.url, self.credentials)
@@ -225,9 +266,9 @@ class AsyncLocalCluster:
             document = build_kubeconfig(self.url)
             document["users"][0]["user"] = {"as": user, **({"as-groups": list(groups)} if groups else {})}
             return document
-        from kvcluster.security.pki import Pair, issue_client
+        from kvcluster.security.pki import KeyPair, issue_client
 
-        issued = issue_client(Pair(*self._api_server.signing()), user, groups, for_kubeconfig=True)
+        issued = issue_client(KeyPair(*self._api_server.signing()), user, groups, for_kubeconfig=True)
         return build_kubeconfig(
             self.url, Credentials(self._api_server.ca, certificate=issued.certificate, key=issued.key)
         )
@@ -238,21 +279,29 @@ class AsyncLocalCluster:
         return self._api_server.credentials
 
     def client(self, user: User = LOOPBACK_USER, *, user_agent: str = "") -> Client:
-        """A client that calls the API server in process. user: by default one who may do everything.
+        """Creates a client that calls the API server in process, without sockets.
 
-        user_agent: becomes the manager in managedFields.
+        Args:
+            user: The user that requests are authenticated as. The default is allowed to do everything.
+            user_agent: The client's User-Agent, which becomes its field manager in managedFields.
+
+        Returns:
+            A client for the cluster's event loop.
         """
         return Client(self._api_server.in_process_transport(user), clock=self._clock, user_agent=user_agent)
 
-    def _part_client(self, name: str, user_agent: str) -> Client:
-        """For the cluster's own components: their informers share the server's objects, and never change them."""
+    def _component_client(self, name: str, user_agent: str) -> Client:
+        """Returns a client for a built-in component. Its informers share the server's objects and never mutate them."""
         transport = self._api_server.in_process_transport(shares_objects=True, running=self.components.running[name])
         return Client(transport, clock=self._clock, user_agent=user_agent)
 
     async def start(self) -> None:
-        """Starts all parts, the store first. If one fails to start, the others are stopped again.
+        """Starts all components, beginning with the store. If one fails to start, the others are stopped.
 
-        Raises RuntimeError when called again: a cluster can be started once.
+        It does not wait for the nodes to become Ready; `wait_ready` does.
+
+        Raises:
+            RuntimeError: The cluster has been started before.
         """
         if self.failed is not None:
             raise RuntimeError("the cluster can be started only once; create another one")
@@ -270,34 +319,39 @@ class AsyncLocalCluster:
             )
             self._server = ApiServer(config, self._kv, self._clock)
             self._records = Records(self._server.registry, self._kv, self.client)
-            self._server.control = self._records.before(self._answer_control)
+            self._server.control = self._records.before(self._handle_control)
             await self._server.start()
             await try_devices(self.client(), self._devices.for_node("node-0", 0))
-            if self._steerable is not None:
-                _ = self.traffic  # for tests: begins the journal now
-            self._start_parts()
+            if self._virtual_clock is not None:
+                _ = self.fault_injector  # starts the request log now, for tests
+            self._start_components()
         except BaseException:
             await self.stop()
             raise
 
-    async def _answer_control(self, request: Request, _: Serve) -> Response:
-        """Answers a request that is about the cluster, see control.py."""
-        from apiserver.cluster.control import LocalControl  # here, because few clusters get such requests
+    async def _handle_control(self, request: Request, _: Serve) -> Response:
+        """Handles a request to the control API (control.py)."""
+        from apiserver.cluster.control import LocalControl  # lazy: few clusters get such requests
 
         if self._control is None:
             self._control = LocalControl(
-                self.members, self._store, self._steerable, self.components, lambda: self.nodes
+                self.members, self._store, self._virtual_clock, self.components, lambda: self.nodes
             )
-        return await self._control.answer(request)
+        return await self._control.handle(request)
 
-    async def page(self) -> str:
-        """The URL of a web page that shows the cluster while it runs. Only people who know it can open the page."""
-        from apiserver.dashboard import DashboardServer  # here, because few clusters are looked at
+    async def dashboard(self) -> str:
+        """Starts the dashboard, unless it is running. It runs until the cluster stops.
 
-        if self._page is None:
-            self._page = DashboardServer(self.client(user_agent="page/kvcluster"))
-            await self._page.start()
-        return self._page.url
+        Returns:
+            The dashboard's URL. It contains a secret token, and anyone on the host who knows it can control the
+            cluster.
+        """
+        from apiserver.dashboard import DashboardServer  # lazy: few clusters use it
+
+        if self._dashboard is None:
+            self._dashboard = DashboardServer(self.client(user_agent="dashboard/kvcluster"))
+            await self._dashboard.start()
+        return self._dashboard.url
 
     async def _open_store(self) -> KvClient:
         if self._etcd_servers:
@@ -307,22 +361,22 @@ class AsyncLocalCluster:
             return await connect(self._etcd_servers)
         from kvcluster import AsyncCluster
 
-        # One member has nobody to send heartbeats to. Ticks are most of what an idle cluster costs.
+        # A single member sends no heartbeats, and ticks are most of the cost of an idle cluster.
         tick_ms, election_ticks = (100, 2) if self._member_count == 1 else (20, 10)
         self._store = AsyncCluster(
             members=self._member_count,
             tick_ms=tick_ms,
             election_ticks=election_ticks,
-            time=self._steerable or "real",
+            time=self._virtual_clock or "real",
             seed=self._seed,
             tune_gc=self._tune_gc,
         )
         await self._store.start()
         if self._snapshot is not None:
-            from kvcluster.server import check_hash  # here, because few clusters begin with one
+            from kvcluster.server import check_hash  # lazy: few clusters start from a snapshot
 
             await self._store.snapshots.load(check_hash(read_file(self._snapshot)))
-            await self._store.faults.free_quota()  # a backup has the alarms of its cluster
+            await self._store.faults.free_quota()  # a snapshot includes the alarms of its cluster
         access = self._store_access = StoreAccess(
             self._member_count, self._socket_dir, self._store_port, is_secured=not self._access.is_open
         )
@@ -336,7 +390,7 @@ class AsyncLocalCluster:
             ]
         return self._store.client()
 
-    def _start_parts(self) -> None:
+    def _start_components(self) -> None:
         builders: dict[str, Callable[[], Component]] = {}
         if self._controllers is not None:
             builders["controllers"] = partial(self._build_controllers, self._controllers)
@@ -358,24 +412,24 @@ class AsyncLocalCluster:
         from apiserver.controllers import ControllerManager
         from apiserver.controllers.clouds import simulated_cloud
 
-        client, server = self._part_client("controllers", "kube-controller-manager/kvcluster"), self._api_server
+        client, server = self._component_client("controllers", "kube-controller-manager/kvcluster"), self._api_server
         signing = None if self._access.tls_cert_file else server.signing
         self._manager = ControllerManager(
             client, self._clock, names=names, root_ca=server.ca.decode(), signing=signing,
             sign_account_token=server.sign_account_token,
-            collect_after_s=0.0 if self._traffic is None else COLLECT_AFTER_S,
+            collect_after_s=0.0 if self._fault_injector is None else COLLECT_AFTER_S,
             others=simulated_cloud() if self._has_cloud else {},
         )  # fmt: skip
         return self._manager
 
     def _build_scheduler(self, config: SchedulerConfig) -> Scheduler:
-        client = self._part_client("scheduler", "kube-scheduler/kvcluster")
+        client = self._component_client("scheduler", "kube-scheduler/kvcluster")
         if self._seed is not None:
             config = config._replace(seed=self._seed)
         return Scheduler(client, config, clock=self._clock)
 
     def _build_fleet(self) -> Fleet:
-        client = self._part_client("nodes", NODES_AGENT)
+        client = self._component_client("nodes", NODES_AGENT)
         self._fleet = Fleet(
             client,
             self._nodes,
@@ -389,27 +443,29 @@ class AsyncLocalCluster:
         return self._fleet
 
     async def _renew_leases(self, namespace: str, names: Iterable[str]) -> set[str]:
-        """Renews the leases of simulated nodes without a request for each, unless a fault may concern these requests."""
-        if self._traffic is not None and self._traffic.faults.are_active:
+        """Renews the Leases of simulated nodes in bulk, unless an injected fault might apply to the individual
+        requests.
+        """
+        if self._fault_injector is not None and self._fault_injector.faults.are_active:
             return set()
         return await self._api_server.renew_leases(namespace, names, NODES_AGENT)
 
     def _build_real_nodes(self) -> Component:
-        from apiserver.cluster.real_nodes import RealNodes  # here, because few clusters have them
+        from apiserver.cluster.real_nodes import RealNodes  # lazy: few clusters have real nodes
 
-        client = self._part_client("nodes", NODES_AGENT)
+        client = self._component_client("nodes", NODES_AGENT)
         nodes = RealNodes(client, self._nodes, self._clock, runtime=self._runtime)
         self._real_nodes = nodes
         return nodes
 
     async def stop(self) -> None:
-        """Stops the clients, then the API server, then the store. May be called twice."""
-        if self._page is not None:
-            await self._page.stop()
+        """Stops the components, then the API server, then the store. Idempotent."""
+        if self._dashboard is not None:
+            await self._dashboard.stop()
         await self.components.stop()
         await self._kubelet_socket.close()
-        if self._traffic is not None:
-            self._traffic.faults.reject()
+        if self._fault_injector is not None:
+            self._fault_injector.faults.reject()
         if self._server is not None:
             await self._server.stop()
         if self._kv is not None:
@@ -425,28 +481,39 @@ class AsyncLocalCluster:
 
     @property
     def objects(self) -> ObjectCommands:
-        """apply, wait, get, list, delete and dump, for a test's preparations and checks."""
+        """The kubectl-like commands for test setup and assertions: apply, wait, get, list, delete, why and dump."""
         if self._commands is None:
             self._commands = ObjectCommands(self.client(user_agent="test/kvcluster"), manager="test")
         return self._commands
 
     @property
-    def traffic(self) -> Traffic:
-        """The journal of requests, and the faults. It begins with the start if the time can be moved, else with the first use."""
-        if self._traffic is None:
-            self._traffic = Traffic(self._api_server, self._clock, self._seed or 0, self._begin_collecting)
-        return self._traffic
+    def fault_injector(self) -> FaultInjector:
+        """The request log (`requests`) and the fault injector (`faults`) of the API server.
+
+        With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
+        """
+        if self._fault_injector is None:
+            self._fault_injector = FaultInjector(self._api_server, self._clock, self._seed or 0, self._begin_collecting)
+        return self._fault_injector
 
     @property
     def fleet(self) -> Fleet:
-        """The simulated nodes. Raises RuntimeError if there are none."""
+        """The simulated nodes.
+
+        Raises:
+            RuntimeError: The cluster has no simulated nodes.
+        """
         if self._fleet is None:
             raise RuntimeError("the cluster has no simulated nodes")
         return self._fleet
 
     @property
     def real_nodes(self) -> RealNodes:
-        """The nodes whose pods are programs (real_nodes.py). Raises RuntimeError if there are none."""
+        """The nodes that run pods as processes or containers.
+
+        Raises:
+            RuntimeError: The cluster has no real nodes.
+        """
         if self._real_nodes is None:
             raise RuntimeError("the cluster has no real nodes")
         return self._real_nodes
@@ -457,7 +524,11 @@ class AsyncLocalCluster:
         return self._fleet or self._real_nodes
 
     async def members(self) -> Sequence[MemberStatus]:
-        """The members of the store, also of another's."""
+        """Queries the status of the store's members. This also works with `etcd_servers`.
+
+        Returns:
+            One status for each member.
+        """
         assert self._kv is not None, "the cluster is not started"
         if self._store is not None:
             return await self._store.status()
@@ -467,24 +538,43 @@ class AsyncLocalCluster:
 
     @property
     def clock(self) -> VirtualClock:
-        """The time of all parts. Raises RuntimeError if it is the real time."""
-        if self._steerable is None:
+        """The virtual clock that all components share.
+
+        Raises:
+            RuntimeError: The cluster uses the real clock.
+        """
+        if self._virtual_clock is None:
             raise RuntimeError("the time cannot be moved; use LocalCluster, or time=VirtualClock(…)")
-        return self._steerable
+        return self._virtual_clock
 
     def service(self, name: str, url: str) -> None:
-        """Sets the address of the server behind a Service, until `reset`, for webhooks and APIServices that name this Service.
+        """Routes a Service to a URL, until `reset`.
 
-        name: "NAMESPACE/NAME"; the Service need not exist. url: such as "http://127.0.0.1:8080"; "" restores the Service's own
-        endpoints. Raises ValueError.
+        Use it when a webhook configuration or an APIService refers to a Service, but the server runs in your test.
+
+        Args:
+            name: The Service as "NAMESPACE/NAME". It need not exist.
+            url: The server's URL, such as "http://127.0.0.1:8080". "" restores the Service's own endpoints.
+
+        Raises:
+            ValueError: The name or the URL is malformed.
         """
         self._api_server.service_addresses.name(name, url)
 
     async def history(self, reference: str = "", *, namespace: str = "default") -> History:
-        """The changes since the start or the last `restore`, with their times and authors. `print` shows the differences.
+        """Returns the changes since the start or the last `restore`, with their times and authors.
 
-        reference: one object, such as "pods/web-0"; by default all, without events and leases. namespace: of this object. Raises
-        ValueError for an unknown resource.
+        Use it to find out which controller changed a field.
+
+        Args:
+            reference: One object, such as "pods/web-0". The default is all objects except Events and Leases.
+            namespace: The namespace of that object.
+
+        Returns:
+            The changes, oldest first. Printing the result shows a diff for each change.
+
+        Raises:
+            ValueError: The resource is unknown.
         """
         return await self._past.history(reference, namespace)
 
@@ -494,43 +584,57 @@ class AsyncLocalCluster:
         return self._records
 
     async def wait_ready(self, timeout_s: float = WAIT_S) -> None:
-        """Returns when every simulated node is Ready and takes pods, and its devices are published.
+        """Waits until every simulated node is Ready, accepts pods, and has published its devices.
 
-        timeout_s: in real time. Raises TimeoutError when no further node has become ready for so long.
+        Args:
+            timeout_s: How long to wait for the next node to become ready, in seconds of real time.
+
+        Raises:
+            TimeoutError: No further node became ready within `timeout_s`.
         """
         client = self.client(user_agent="test/kvcluster")
-        await wait_nodes(client, self._nodes, self._controllers or (), still_s=timeout_s)
+        await wait_nodes(client, self._nodes, self._controllers or (), stall_s=timeout_s)
         async with asyncio.timeout(timeout_s):
             if self._fleet is not None:
                 await self._fleet.registered.wait()
 
     async def snapshot(self) -> ClusterSnapshot:
-        """The whole state of the cluster, for `restore`."""
+        """Captures the whole state of the cluster. Use it to share an expensive setup between tests.
+
+        Returns:
+            A snapshot for `restore`.
+        """
         machines = self._fleet.machines() if self._fleet is not None else None
         return ClusterSnapshot(await self.store.snapshots.create(), machines)
 
     async def restore(self, snapshot: ClusterSnapshot) -> None:
-        """Restores the state of a snapshot. Ends all faults, and clears the journal.
+        """Restores a snapshot, ends all faults, and clears the request log.
 
-        This includes objects, resource versions, leases, addresses, and the devices of simulated nodes. Scheduler, controllers
-        and nodes are restarted. Watches end with 410 Expired, as after restoring a backup of a real cluster, and clients list
-        again. An `advance` that is running is ended. Raises RuntimeError if the simulated nodes cannot be registered, for
-        example because an admission policy in the snapshot rejects it.
+        This restores objects, resource versions, leases, addresses, and the devices of simulated nodes. The scheduler,
+        controllers and nodes are restarted. Watches end with 410 Expired, as after an etcd restore in a real cluster,
+        and clients relist. An `advance` in progress is aborted.
+
+        Args:
+            snapshot: A result of `snapshot`.
+
+        Raises:
+            RuntimeError: The simulated nodes cannot register, for example because an admission policy in the snapshot
+                denies it.
         """
-        if self._steerable is not None:
-            self._steerable.stop_advancing("the cluster was restored while the time was being moved")
+        if self._virtual_clock is not None:
+            self._virtual_clock.stop_advancing("the cluster was restored while the time was being moved")
         async with self._restoring:
             await self.components.stop()
-            if self._traffic is not None:
-                self._traffic.faults.reject()
+            if self._fault_injector is not None:
+                self._fault_injector.faults.reject()
             await self.store.snapshots.restore(snapshot.store)
             self._machines = snapshot.machines
             await self._past.begin()
             await self._api_server.registry.relist()
-            if self._traffic is not None:
-                self._traffic.requests.clear()
-            self._control = None  # it remembers what people have stopped, and now everything runs
-            self._start_parts()
+            if self._fault_injector is not None:
+                self._fault_injector.requests.clear()
+            self._control = None  # it tracks stopped components, and all are running again
+            self._start_components()
             if self._fleet is not None:
                 fleet = self._fleet
                 await fleet.registered.wait()  # until then, `fleet.node` does not know them
@@ -538,15 +642,22 @@ class AsyncLocalCluster:
                     raise RuntimeError("the nodes cannot be registered in the restored cluster; the log says why")
 
     async def set_baseline(self) -> None:
-        """Makes the current state the one that `reset` restores. Does nothing with a store that is not the cluster's own."""
-        self._first = await self.snapshot() if self._store is not None else None
+        """Makes the current state the baseline that `reset` restores. Does nothing with `etcd_servers`."""
+        self._baseline = await self.snapshot() if self._store is not None else None
         await self._past.begin()
 
     async def reset(self) -> None:
-        """Restores the state that `set_baseline` has kept, usually that after the start. Raises RuntimeError without one."""
-        if self._first is None:
+        """Restores the baseline, as `restore` does, and removes the routes of `service`.
+
+        Use it between tests instead of starting a new cluster. `LocalCluster` sets the baseline at startup; with
+        `AsyncLocalCluster`, call `set_baseline` first.
+
+        Raises:
+            RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
+        """
+        if self._baseline is None:
             raise RuntimeError(
                 "the cluster has no state to go back to: it uses another store, or `set_baseline` was not called"
             )
         self._api_server.service_addresses.clear()
-        await self.restore(self._first)
+        await self.restore(self._baseline)

@@ -1,7 +1,7 @@
-"""Runs the scheduler, the controllers and the nodes of a cluster, and restarts those that have failed.
+"""Supervises the scheduler, controllers and nodes of a cluster, and restarts them with exponential backoff.
 
-running ──failed──▶ pause of 1, 2, 4, 8 s ──▶ running            after a run of a minute or more, pauses start at 1 s again
-            └─────── 5th failure in a row ──▶ given up: the error is raised
+running ──fails──▶ backoff of 1, 2, 4, 8 s ──▶ running      the backoff resets after a run of a minute or more
+            └────── 5th consecutive failure ──▶ stays down, and the error is raised
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
 from apiserver.client import TimerClock
-from kvcluster.process.tasks import end_tasks
-from kvcluster.timing.clock import back_off_s
+from kvcluster.process.tasks import cancel_tasks
+from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
-FIRST_PAUSE_S = 1.0
+INITIAL_BACKOFF_S = 1.0
 MAX_FAILURES = 5
 STEADY_S = 60.0
-"""After a run of this length, a failure counts as the first one."""
+"""A run of this length resets the failure count."""
 
 
 async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: TimerClock) -> None:
@@ -37,9 +37,9 @@ async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: Tim
             if failures == MAX_FAILURES:
                 log.error("%s failed %d times in a row, and is not started again", name, failures)
                 raise
-            pause_s = back_off_s(failures, FIRST_PAUSE_S, STEADY_S)
-            log.error("%s failed, and is started again in %g s", name, pause_s, exc_info=error)
-        await clock.sleep(pause_s)
+            delay_s = backoff_s(failures, INITIAL_BACKOFF_S, STEADY_S)
+            log.error("%s failed, and is started again in %g s", name, delay_s, exc_info=error)
+        await clock.sleep(delay_s)
 
 
 class Component(Protocol):
@@ -51,8 +51,9 @@ class Component(Protocol):
 class Components:
     """The running components of a cluster, by name.
 
-    clock    for the pauses before a component is restarted
-    on_fail  called with the error of a component that is given up
+    Args:
+        clock: Times the restart backoff.
+        on_fail: Called with the error of a component that has failed permanently.
     """
 
     def __init__(self, clock: TimerClock, on_fail: Callable[[Exception], None]) -> None:
@@ -64,7 +65,9 @@ class Components:
         """Set while a component is not paused. The transport of its client waits for it."""
 
     def start(self, builders: Mapping[str, Callable[[], Component]]) -> None:
-        """Creates all components, and then runs them: if a setting is wrong, none runs. builders: create one, by its name."""
+        """Builds all components before it runs any, so that an invalid setting starts none. `builders` is keyed by
+        name.
+        """
         self._builders = builders
         for name, component in {name: build() for name, build in builders.items()}.items():
             self._run(name, component)
@@ -72,7 +75,7 @@ class Components:
     async def stop(self) -> None:
         """Stops all components."""
         tasks, self._tasks = self._tasks, {}
-        await end_tasks(tasks.values())
+        await cancel_tasks(tasks.values())
 
     def kill_one(self, name: str) -> None:
         """Stops "scheduler" or "controllers" until `start_one`. Raises ValueError if it is not running."""
@@ -81,13 +84,13 @@ class Components:
         self._tasks.pop(name).cancel()
 
     def pause_one(self, name: str) -> None:
-        """Freezes "scheduler" or "controllers" until `start_one`: it gets no events and sends no requests. Raises ValueError."""
+        """Pauses "scheduler" or "controllers" until `start_one`: no events, no requests. Raises ValueError."""
         if name not in self._tasks or name == "nodes":
             raise ValueError(f"{name} is not running")
         self.running[name].clear()
 
     def start_one(self, name: str) -> None:
-        """Starts one again that `kill_one` has stopped or that was given up, or continues a paused one. Raises ValueError."""
+        """Restarts a killed or permanently failed component, or resumes a paused one. Raises ValueError."""
         if name in self._tasks and not self.running[name].is_set():
             self.running[name].set()
             return
@@ -100,7 +103,7 @@ class Components:
         self._tasks[name] = asyncio.create_task(self._keep(name, component), name=name)
 
     async def _keep(self, name: str, first: Component) -> None:
-        """Runs a component, and a new one each time it has failed."""
+        """Runs a component, and builds a new instance after each failure."""
         made = [first]
 
         async def run() -> None:

@@ -1,19 +1,18 @@
-"""Shows and changes a running cluster over HTTP, for its page and for `apiserver kill`, `pause` and `start`.
+"""The control API: fault injection over HTTP, for the dashboard and `apiserver kill`, `pause` and `start`.
 
-    GET  /kvcluster/members                  the members of the store; time: "manual" if `advance` is possible; canChange: whether
-                                             the commands below are; stopped: what they have stopped, {NAME: "kill" or "pause"};
-                                             alarms: a line for each alarm of the store and each full disk
-    POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a member of the store, a node, or a device of a
-                                             simulated node, such as "node-0/gpu-3"
-    POST /kvcluster/advance {"seconds": 60}  moves the time of the cluster forward
+    GET  /kvcluster/members                  members: the store's members; time: "manual" if `advance` works;
+                                             canChange: whether the commands below work; stopped: {NAME: "kill" or
+                                             "pause"}; alarms: a line for each store alarm and each full disk
+    POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
+                                             a simulated node, such as "node-0/gpu-3"
+    POST /kvcluster/advance {"seconds": 60}  advances the cluster's clock
 
-kill: as a crash. pause: as SIGSTOP, it answers nobody. What was killed stays so until `start`, which also ends a pause.
-With access control, only people who may do everything have access. The API server itself answers questions about past writes
-(records.py).
+`kill` acts like a crash, and `pause` like SIGSTOP. Both last until `start`. With access control, only cluster
+administrators have access. Queries about past writes are served by the API server itself (records.py).
 
-Each kind of cluster has its own Control. If the cluster consists of several processes, they pass requests on by unix sockets:
+Each kind of cluster has its own Control. In a multi-process cluster, requests are forwarded over Unix sockets:
 
-    API server ──▶ the process that supervises the others ──▶ the process with the nodes
+    API server ──▶ supervisor process ──▶ node process
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ Changes = Mapping[str, Callable[[str], Awaitable[object] | None]]
 
 
 class Control(ABC):
-    """Answers the requests for one cluster."""
+    """Handles the control API's requests for one cluster."""
 
     can_change = True
     has_clock = False
@@ -60,8 +59,8 @@ class Control(ABC):
     def __init__(self) -> None:
         self._stopped: dict[str, str] = {}
 
-    async def answer(self, request: Request, _: Serve | None = None) -> Response:
-        """Raises NotFound, MethodNotAllowed and BadRequest."""
+    async def handle(self, request: Request, _: Serve | None = None) -> Response:
+        """Handles one request. Raises NotFound, MethodNotAllowed or BadRequest."""
         result: dict[str, Any] = {}
         match request.path.strip("/").split("/")[1:]:
             case ["members"]:
@@ -81,12 +80,12 @@ class Control(ABC):
                 seconds = decode_json(request.body or b"{}").obj.get("seconds")
                 if not isinstance(seconds, int | float) or isinstance(seconds, bool):
                     raise bad_request('expected a number of seconds, such as {"seconds": 60}')
-                await _explaining(lambda: self.advance(seconds))
+                await _as_bad_request(lambda: self.advance(seconds))
             case [*names, verb] if names and verb in VERBS:
                 name = "/".join(names)
                 if request.method != "POST":
                     raise method_not_allowed()
-                await _explaining(lambda: self.change(name, verb))
+                await _as_bad_request(lambda: self.change(name, verb))
                 self._stopped.pop(name, "")
                 if verb != "start":
                     self._stopped[name] = verb
@@ -99,16 +98,16 @@ class Control(ABC):
         """The members of the store."""
 
     async def advance(self, seconds: float) -> None:
-        """Raises ValueError."""
+        """Advances the cluster's clock. Raises ValueError if it is the real clock."""
         raise ValueError("the time of this cluster is the real time; start it with --time manual")
 
     @abstractmethod
     async def change(self, name: str, verb: str) -> None:
-        """Kills, pauses or starts something. Raises LookupError, ValueError, RuntimeError and KvClusterError."""
+        """Kills, pauses or starts a component. Raises LookupError, ValueError, RuntimeError or KvClusterError."""
 
 
 class StoreControl(Control):
-    """Shows the members of a store that another program runs. tls: for connecting to each of them."""
+    """Read-only control: reports the members of an external store. `tls` is used to connect to each member."""
 
     can_change = False
 
@@ -125,12 +124,13 @@ class StoreControl(Control):
 
 
 class LocalControl(Control):
-    """Controls a cluster in this process.
+    """Controls an in-process cluster.
 
-    members      asks the members of the store
-    store        the cluster's own; None: another program runs it
-    clock        None: the time cannot be moved
-    find_nodes   returns the nodes that run now; None without nodes
+    Args:
+        members: Queries the store's members.
+        store: The embedded store; None if the store is external.
+        clock: The virtual clock; None with the real clock.
+        find_nodes: Returns the currently running nodes, or None if there are none.
     """
 
     def __init__(
@@ -167,11 +167,11 @@ class LocalControl(Control):
 
 
 class NodeControl(Control):
-    """Controls nodes; None: there are none.
+    """Controls the nodes. `nodes` is None if there are none.
 
-    A simulated node that is killed or paused is silent: its pods stay as they are until it starts again. Its devices can be
-    killed, which evicts their pods, or paused: then new pods do not get them. Killing a real node also ends its programs;
-    pausing it only ends the kubelet.
+    A killed or paused simulated node goes silent: its pods keep their status until it restarts. Killing a device evicts
+    its pods; pausing a device keeps new pods from getting it. Killing a real node also kills its pods' processes;
+    pausing it stops only the kubelet.
     """
 
     def __init__(self, nodes: Fleet | RealNodes | None) -> None:
@@ -196,18 +196,18 @@ class NodeControl(Control):
         elif nodes is not None:
             await call({"kill": nodes.kill, "pause": nodes.pause, "start": nodes.start}, verb, name)
         else:
-            raise LookupError(f"the cluster runs no nodes, and {name} is none of its other parts")
+            raise LookupError(f"the cluster runs no nodes, and {name} is none of its other components")
 
 
 async def call(changes: Changes, verb: str, name: str) -> None:
-    """changes: functions of a name, by their verb."""
+    """Calls the function for `verb` with a component's name, and awaits the result if necessary."""
     changing = changes[verb](name)
     if changing is not None:
         await changing
 
 
-async def _explaining(change: Callable[[], Awaitable[None]]) -> None:
-    """Raises BadRequest with the error of the cluster."""
+async def _as_bad_request(change: Callable[[], Awaitable[None]]) -> None:
+    """Runs a change, and converts the cluster's errors to BadRequest."""
     try:
         await change()
     except (LookupError, ValueError, RuntimeError, KvClusterError) as error:
@@ -217,9 +217,9 @@ async def _explaining(change: Callable[[], Awaitable[None]]) -> None:
 # -- between processes --------------------------------------------------------------------------------------------------
 
 
-async def pass_on(socket: Path, request: Request, _: Serve | None = None) -> Response:
-    """Lets the program that listens on a unix socket answer. Raises ServiceUnavailable."""
-    import aiohttp  # here, because few clusters have several processes
+async def forward_request(socket: Path, request: Request, _: Serve | None = None) -> Response:
+    """Forwards a request to the process that listens on a Unix socket. Raises ServiceUnavailable."""
+    import aiohttp  # lazy: few clusters have several processes
 
     upstream = Upstream(_URL, socket=str(socket))
     try:
@@ -229,18 +229,21 @@ async def pass_on(socket: Path, request: Request, _: Serve | None = None) -> Res
         ):
             return Response(response.status, _JSON, await response.read())
     except (aiohttp.ClientError, OSError) as error:
-        raise service_unavailable(f"the program that runs this part of the cluster does not answer: {error}") from None
+        raise service_unavailable(f"the process that runs this component does not respond: {error}") from None
 
 
 @asynccontextmanager
 async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
-    """Answers the requests at a unix socket inside the block. Its directory must be private: whoever opens it is obeyed."""
+    """Serves the control API on a Unix socket inside the block.
+
+    There is no authentication, so the socket's directory must be private.
+    """
     from aiohttp import web
 
     async def handle(received: web.BaseRequest) -> web.Response:
         request = Request(received.method, received.path, {}, {}, await received.read(), LOOPBACK_USER)
         try:
-            response = await control.answer(request)
+            response = await control.handle(request)
         except StatusError as error:
             response = error_response(error)
         return web.Response(status=response.status, body=response.whole_body, content_type="application/json")

@@ -1,4 +1,4 @@
-"""Chooses names for further nodes of a cluster, so that no two programs run the same node."""
+"""Allocates names for additional nodes, so that no two processes run the same node."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ RETRY_S = 1.0
 
 
 async def find_free_nodes(client: Client, count: int, *, are_real: bool) -> int:
-    """The lowest number N for which no program runs the nodes node-N, node-N+1, … (`count` of them).
+    """Returns the lowest N for which the `count` nodes node-N, node-N+1, … have no running kubelet.
 
-    Waits for an API server that is still starting. Raises ClusterError for a second program with real nodes: each has its own
-    network, so that their pods and Services would not find each other.
+    Waits for an API server that is still starting. Raises ClusterError for a second process with real nodes: each
+    process has its own network, so their pods and Services could not reach each other.
     """
     running = [node for node in await _list_nodes(client) if has_kubelet(node)]
     real = [node["metadata"]["name"] for node in running if _is_real(node)]
     if are_real and real:
         raise ClusterError(
-            f"the cluster has real nodes already ({', '.join(sorted(real))}), and one program has to run them all; it starts "
+            f"the cluster has real nodes already ({', '.join(sorted(real))}), and one process has to run them all; it starts "
             f"another one for each Node whose spec.providerID is {LOCAL_SCHEME}NAME"
         )
     names = [re.fullmatch(r"node-(\d+)", node["metadata"]["name"]) for node in running]

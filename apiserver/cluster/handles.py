@@ -1,27 +1,40 @@
-"""What the methods of a LocalCluster return: nodes, devices, pods, faults and requests. Their methods block, as its own do."""
+"""The handles that LocalCluster returns: nodes, devices, pod selections, rules, faults and the request log.
+
+Like the cluster's own methods, their methods block until they are done and can be called from any thread.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
-from apiserver.server.fault_injection import FaultRule, Journal, LoggedRequest
+from apiserver.server.fault_injection import FaultRule, LoggedRequest, RequestLog
 from kvcluster.process.loop_thread import Handle, blocking
 
 
 class Fault(Handle):
-    """A fault of the API server, from `kube.fail` and others. It lasts until its `with` block ends, or until `end`."""
+    """A fault that is injected into the API server, as returned by `kube.fail`, `kube.delay`, `kube.hang` and others.
+
+    Use it to limit the fault to a `with` block, and to check that the code under test really ran into it. Without a
+    block, the fault lasts until `end` is called.
+
+    Example:
+
+        with kube.fail(verb="create", resource="jobs", status=500) as fault:
+            ...  # run the code under test
+        print(fault.hits)
+    """
 
     _inner: FaultRule
 
     @property
     def hits(self) -> int:
-        """The number of requests that it has affected; for watches whose events are delayed, the number of events."""
+        """The number of requests that the fault has affected. For delayed watches, it counts events."""
         return self._inner.hits
 
     @property
     def is_over(self) -> bool:
-        """Whether it has ended."""
+        """Whether the fault has ended."""
         return self._inner.is_over
 
     wait = blocking(FaultRule.wait)
@@ -29,25 +42,38 @@ class Fault(Handle):
 
 
 class Rule(Handle):
-    """What happens to some pods, from a method of `kube.pods(…)`. It lasts until its `with` block ends, or until `end`."""
+    """A behavior rule for simulated pods, as returned by the methods of `Pods`.
+
+    Use it to make a failure temporary. The rule lasts until its `with` block exits, or until `end` is called.
+
+    Example:
+
+        rule = kube.pods("app=web").image_pull_error()
+        ...  # check that the code under test reports the failure
+        rule.end()
+    """
 
     _inner: PodRule
 
     @property
     def is_over(self) -> bool:
-        """Whether it has ended."""
+        """Whether the rule has ended."""
         return self._inner.is_over
 
     end = blocking(PodRule.end)
 
 
 class Pods(Handle):
-    """Existing and future pods that `kube.pods` has selected. If several rules apply to a pod, the newest counts.
+    """A selection of existing and future simulated pods, as returned by `kube.pods`.
 
-    Arguments of several methods:
+    Use it to script how the pods behave: they can start slowly, crash, run out of memory, and so on. Each method
+    returns a `Rule`. If several rules apply to a pod, the newest one wins. Durations are in seconds of the cluster's
+    clock, and exit codes range from 0 to 255.
 
-    exit_code  of the containers, 0 to 255
-    seconds    in the cluster's time
+    Example:
+
+        with kube.pods("app=web").crash_loop(exit_code=3):
+            kube.advance(minutes=2)
     """
 
     hold = blocking(PodSelection.hold, handle=Rule)
@@ -66,18 +92,27 @@ class Pods(Handle):
 
 
 class Device(Handle):
-    """A device of a simulated node, from `kube.node(…).device`."""
+    """A DRA device of a simulated node, as returned by `kube.node(…).device`.
+
+    Use it to test how workloads react when a device, such as a GPU, fails or disappears.
+
+    Example:
+
+        gpu = kube.node("node-0").device("gpu-3")
+        gpu.fail()
+        gpu.recover()
+    """
 
     _inner: DeviceHandle
 
     @property
     def name(self) -> str:
-        """Its name in the driver's ResourceSlices, such as "gpu-3"."""
+        """The device's name in the driver's ResourceSlices, such as "gpu-3"."""
         return self._inner.name
 
     @property
     def driver(self) -> str:
-        """The name of the driver that publishes it."""
+        """The name of the DRA driver that publishes the device."""
         return self._inner.driver
 
     fail = blocking(DeviceHandle.fail)
@@ -87,7 +122,17 @@ class Device(Handle):
 
 
 class Node(Handle):
-    """A simulated node, from `kube.node`."""
+    """A simulated node, as returned by `kube.node` and `kube.add_node`.
+
+    Use it to test node failure and maintenance.
+
+    Example:
+
+        node = kube.node("node-0")
+        node.fail()
+        kube.advance(minutes=1)  # the node lifecycle controller marks it NotReady
+        node.recover()
+    """
 
     _inner: NodeHandle
 
@@ -107,13 +152,22 @@ class Node(Handle):
 
 
 class Requests(Handle):
-    """The requests to the API server, the oldest first: `kube.requests`. `print` shows the last ones as a table."""
+    """The API server's request log, as returned by `kube.requests`.
 
-    count = blocking(Journal.count)
-    filter = blocking(Journal.filter)
-    wait = blocking(Journal.wait)
-    tail = blocking(Journal.tail)
-    clear = blocking(Journal.clear)
+    Use it to assert which requests the code under test has sent. Iterating yields the requests, oldest first. Printing
+    shows the most recent ones as a table.
+
+    Example:
+
+        patches = kube.requests.count(verb="patch")
+        print(kube.requests)
+    """
+
+    count = blocking(RequestLog.count)
+    filter = blocking(RequestLog.filter)
+    wait = blocking(RequestLog.wait)
+    tail = blocking(RequestLog.tail)
+    clear = blocking(RequestLog.clear)
 
     def __iter__(self) -> Iterator[LoggedRequest]:
         return iter(self._call(list, self._inner))

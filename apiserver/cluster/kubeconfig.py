@@ -42,12 +42,12 @@ def _encode(data: bytes) -> str:
 
 
 def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credentials(), *, holds: bool = False) -> None:
-    """Writes the file, readable for its owner only. holds: no other process may overwrite it until this one ends.
+    """Writes the file with mode 0600. With `holds`, the file stays locked until this process exits.
 
-    Raises ValueError for ~/.kube/config, for an existing file that is neither empty nor the kubeconfig of a local cluster, and
-    for one that another cluster holds.
+    Raises ValueError for ~/.kube/config, for an existing file that is neither empty nor the kubeconfig of a local
+    cluster, and for a file that another cluster has locked.
     """
-    import yaml  # here, because most clusters of tests write no file
+    import yaml  # lazy: most test clusters write no file
 
     path = path.expanduser().resolve()
     if path == Path("~/.kube/config").expanduser().resolve():
@@ -80,6 +80,6 @@ def _may_replace(content: bytes) -> bool:
 
 
 def free_kubeconfig(path: Path) -> Path:
-    """The path itself, or PATH-2, PATH-3, … if running clusters hold it."""
+    """Returns the first of PATH, PATH-2, PATH-3, … that no running cluster has locked."""
     names = itertools.chain([path], (path.with_name(f"{path.name}-{number}") for number in itertools.count(2)))
     return next(name for name in names if not is_locked(name))

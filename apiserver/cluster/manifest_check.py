@@ -1,9 +1,9 @@
-"""Tries manifests in a new cluster, and finds what a change would break: for `apiserver try`.
+"""Validates manifests by applying them to a new cluster, for `apiserver try`.
 
-    definitions, namespaces ─► quotas, limits ─► policies ─► webhooks ─► everything else ─► up to WAIT_S of the cluster's time
+    CRDs, namespaces ─► quotas, limits ─► policies ─► webhooks ─► everything else ─► WAIT_S of the cluster's time
 
-An object that is rejected is tried again after the others, because it may need one of them. Simulated nodes run the pods, and
-every PersistentVolumeClaim gets a volume. Nothing waits in real time: the clock of the cluster is moved.
+A rejected object is retried after the others, because it may depend on one of them. Simulated nodes run the pods, and
+every PVC gets a PersistentVolume. The clock is virtual, so nothing waits in real time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from apiserver.client import (
     STDIN,
     ManifestError,
     Object,
-    find_parts,
+    find_included_directories,
     is_kustomization,
     read_manifest,
 )
@@ -40,15 +40,20 @@ FIRST = (
     ("ValidatingAdmissionPolicyBinding", "MutatingAdmissionPolicyBinding"),
     ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"),
 )
-"""Kinds that decide about other objects, in the order in which they are applied."""
+"""The kinds that affect the admission of other objects, in the order in which they are applied."""
 CERT_MANAGER = "cert-manager.io/"
 _FOR_SECRETS = re.compile("Secret|Certificate")
 _MISSING = re.compile(r'(?P<kind>secret|configmap|(?<=missing: )service) "(?P<name>[^"]+)" not found')
-"""The text about an object that a pod or an Ingress needs."""
+"""Matches the message about a missing object that a pod or an Ingress needs."""
 
 
 class Manifest(NamedTuple):
-    """file: as the user has named it; or the directory of a kustomization. object: {} if it cannot be read."""
+    """An object and its source.
+
+    Attributes:
+        file: The path as the user gave it, or the directory of a kustomization.
+        object: {} if the file is unreadable.
+    """
 
     file: str
     object: Object
@@ -64,9 +69,13 @@ class Manifest(NamedTuple):
 
 
 class Finding(NamedTuple):
-    """problem: "unreadable", "rejected", "warning" or "not ready". why: as the server, the scheduler or an event says it.
+    """A problem with a manifest.
 
-    is_mistake: False for an object that waits for one which another program creates later, such as the Secret of a certificate.
+    Attributes:
+        problem: "unreadable", "rejected", "warning" or "not ready".
+        why: The message from the server, the scheduler or an Event.
+        is_mistake: False if the object waits for one that another controller creates later, such as the Secret of a
+            certificate.
     """
 
     problem: str
@@ -76,9 +85,10 @@ class Finding(NamedTuple):
 
 
 def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Finding]]:
-    """Reads files, "-" for standard input, and directories with their subdirectories. Returns also what cannot be read in them.
+    """Reads files, directories (recursively) and "-" for stdin. Returns the manifests, and findings for unreadable
+    ones.
 
-    Raises ManifestError if a source itself cannot be read, or has no manifests.
+    Raises ManifestError if a source itself is unreadable or contains no manifests.
     """
     manifests: list[Manifest] = []
     findings: list[Finding] = []
@@ -98,7 +108,7 @@ def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Findin
 
 
 def _read(file: Path, *, is_named: bool) -> Iterator[Object | ManifestError]:
-    """is_named: whether the user has named the file itself, so that its error is raised."""
+    """Yields a file's objects and errors. If the user named the file directly (`is_named`), errors are raised."""
     try:
         if _is_chart(file):
             raise ManifestError(f"{file}: this is a Helm chart; try `helm template {file} | apiserver try -`")
@@ -114,7 +124,7 @@ def _is_chart(directory: Path) -> bool:
 
 
 def _find_files(source: Path) -> list[Path]:
-    """The files of a directory and its subdirectories; and its charts and kustomizations, except those that are parts of others."""
+    """Returns the manifest files, charts and kustomizations under a directory, except those that others include."""
     if not source.is_dir():
         return [source]
     files, built = [], []
@@ -127,15 +137,15 @@ def _find_files(source: Path) -> list[Path]:
         directories[:] = [name for name in directories if not name.startswith(".")]
         paths = (directory / name for name in names if not name.startswith("."))
         files += [path for path in paths if path.suffix in MANIFEST_SUFFIXES and path.is_file()]
-    parts = {part for directory in built for part in find_parts(directory)}
+    parts = {part for directory in built for part in find_included_directories(directory)}
     return sorted(files + [directory for directory in built if directory.resolve() not in parts])
 
 
-async def try_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manifest]) -> list[Finding]:
-    """Applies the manifests to a cluster whose clock is "manual". Returns what is wrong; empty if all is well."""
+async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manifest]) -> list[Finding]:
+    """Applies the manifests to a cluster with a manual clock, and returns the findings."""
     applied, findings = await _apply(cluster, manifests)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
-    for _ in range(int(WAIT_S / STEP_S)):  # also if all are ready at first: a program may crash later
+    for _ in range(int(WAIT_S / STEP_S)):  # even if all are ready at first: a container may crash later
         await _provide_volumes(cluster)
         await cluster.clock.advance(STEP_S)
     unready = await find_unready(cluster.client(), manifests_of)
@@ -146,10 +156,10 @@ async def try_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manifest
 
 
 def _judge(manifest: Manifest, why: str, manifests: Sequence[Manifest]) -> Finding:
-    """The finding about an object that is not ready."""
+    """Returns the finding for an object that is not ready."""
     missing = _MISSING.search(why)
     is_file = missing is not None and missing["kind"] != "service"
-    names = [missing["name"]] if missing else [*_texts(manifest.object["spec"]["selector"])] if NO_POD in why else []
+    names = [missing["name"]] if missing else [*_strings(manifest.object["spec"]["selector"])] if NO_POD in why else []
     for maker in manifests:
         if any(_can_make(maker.object, name, is_file=is_file) for name in names):
             return Finding("warning", manifest, f"{why}; {maker} may create it", is_mistake=False)
@@ -157,38 +167,38 @@ def _judge(manifest: Manifest, why: str, manifests: Sequence[Manifest]) -> Findi
 
 
 def _can_make(obj: Object, name: str, *, is_file: bool) -> bool:
-    """Whether the object makes a program create an object of this name. is_file: whether this is a Secret or ConfigMap.
+    """Whether `obj` may cause a controller to create an object called `name`, a Secret or ConfigMap if `is_file`.
 
-    Such are a custom resource whose name it begins with, as operators of databases do; and for Secrets and ConfigMaps: a custom
-    resource for secrets or certificates that mentions it; an object with annotations of cert-manager, which creates the Secrets
-    in its `tls`; and a command that mentions it.
+    This holds for a custom resource whose name is a prefix of `name`, as with database operators. For Secrets and
+    ConfigMaps, it also holds for a secret or certificate custom resource that mentions the name; for an object with
+    cert-manager annotations that lists it under `tls`; and for a command that mentions it.
     """
     group, metadata = obj["apiVersion"].rpartition("/")[0], obj.get("metadata") or {}
     annotations = metadata.get("annotations") or {}
     if "." in group and not group.endswith(".k8s.io"):
         is_own = f"{name}-".startswith(f"{metadata.get('name')}-")
-        return is_own or (is_file and bool(_FOR_SECRETS.search(obj["kind"])) and name in _texts(obj.get("spec")))
+        return is_own or (is_file and bool(_FOR_SECRETS.search(obj["kind"])) and name in _strings(obj.get("spec")))
     if not is_file:
         return False
     if any(key.startswith(CERT_MANAGER) for key in annotations):
-        return name in _texts((obj.get("spec") or {}).get("tls"))
+        return name in _strings((obj.get("spec") or {}).get("tls"))
     return any(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", word) for word in _commands(obj))
 
 
-def _texts(value: Any) -> Iterator[str]:
-    """All texts in a value."""
+def _strings(value: Any) -> Iterator[str]:
+    """Yields all strings in a JSON value."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, dict | list):
         for each in value.values() if isinstance(value, dict) else value:
-            yield from _texts(each)
+            yield from _strings(each)
 
 
 def _commands(value: Any) -> Iterator[str]:
     """The words of all `command` and `args` in a value."""
     if isinstance(value, dict):
         for field, each in value.items():
-            yield from _texts(each) if field in ("command", "args") else _commands(each)
+            yield from _strings(each) if field in ("command", "args") else _commands(each)
     elif isinstance(value, list):
         for each in value:
             yield from _commands(each)
@@ -197,7 +207,7 @@ def _commands(value: Any) -> Iterator[str]:
 async def _apply(
     cluster: AsyncLocalCluster, manifests: Sequence[Manifest]
 ) -> tuple[list[tuple[Manifest, Object]], list[Finding]]:
-    """Returns the stored objects with their manifests, and what the server has rejected or warned about."""
+    """Returns the stored objects with their manifests, and the server's rejections and warnings."""
     client = cluster.client(user_agent="kubectl/kvcluster")
     commands = ObjectCommands(client, manager="kubectl")
     applied: list[tuple[Manifest, Object]] = []
@@ -217,7 +227,7 @@ async def _apply(
         for number, manifest in enumerate(manifests):
             if ranks.get(manifest.object["kind"], len(FIRST)) == rank:
                 await apply(number)
-        await cluster.clock.settle()  # policies are in force, and quotas have counted
+        await cluster.clock.settle()  # lets policies take effect and quota usage be computed
     for number in range(len(manifests)):
         if any(found.problem == "rejected" for found in findings[number]):
             await apply(number)
@@ -225,7 +235,7 @@ async def _apply(
 
 
 async def _provide_volumes(cluster: AsyncLocalCluster) -> None:
-    """Creates a volume for each claim that has none, as the provisioner of a storage class would."""
+    """Creates a PersistentVolume for each unbound PVC, as a dynamic provisioner would."""
     for claim in await cluster.objects.list("persistentvolumeclaims"):
         metadata, spec = claim["metadata"], claim["spec"]
         if spec.get("volumeName"):

@@ -1,7 +1,7 @@
-"""Short commands for the objects of a test: apply, wait, get, list, delete, dump.
+"""kubectl-like commands for tests: apply, wait, get, list, delete, why and dump.
 
-Objects have the same names as in kubectl: "deployment/blog", "deploy/blog", "crontabs.example.com/nightly". Custom resources work
-as soon as the server serves them.
+Objects are named as in kubectl: "deployment/blog", "deploy/blog", "crontabs.example.com/nightly". Custom resources work
+as soon as their CRD is established.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from kvcluster.terminal import clean
 WAIT_S = 30.0
 Until = str | Callable[[Object], object]
 DERIVED = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
-"""Metadata that the server sets. `dump` leaves it out, so that its result can be applied again."""
+"""Server-set metadata. `dump` omits it, so that its output can be applied again."""
 PREREQUISITES = (
     "CustomResourceDefinition", "Namespace", "PriorityClass", "RuntimeClass", "ServiceAccount", "ServiceCIDR",
 )  # fmt: skip
@@ -45,7 +45,7 @@ PREREQUISITES = (
 
 
 class Reference(NamedTuple):
-    """One object. namespace: None for a resource without namespaces."""
+    """Identifies one object. `namespace` is None for a cluster-scoped resource."""
 
     resource: ServedResource
     name: str
@@ -56,7 +56,12 @@ class Reference(NamedTuple):
 
 
 class ObjectCommands:
-    """The commands, which use one client. manager: the field manager for `apply`."""
+    """kubectl-like commands on top of a client, as returned by `AsyncLocalCluster.objects`.
+
+    Args:
+        client: The client that sends the requests.
+        manager: The field manager for `apply`.
+    """
 
     def __init__(self, client: Client, manager: str = "kvcluster") -> None:
         self._client = client
@@ -64,7 +69,7 @@ class ObjectCommands:
         self._discovery = Discovery([], [])
 
     async def _find(self, find: Callable[[Discovery], ServedResource | None], unknown: Exception) -> ServedResource:
-        """Finds a resource among the known ones, or else by a new discovery. Raises `unknown` if it does not exist."""
+        """Looks up a resource in the discovery cache, which a miss refreshes. Raises `unknown` if it does not exist."""
         found = find(self._discovery)
         if found is None:
             self._discovery = await discover(self._client)
@@ -78,7 +83,18 @@ class ObjectCommands:
         return await self._find(lambda discovery: discovery.find(name), unknown)
 
     async def reference(self, text: str, namespace: str) -> Reference:
-        """Raises ValueError for a text of another form than "resource/name", and for an unknown resource."""
+        """Resolves a string of the form "resource/name".
+
+        Args:
+            text: The object as kubectl names it, such as "deployment/blog".
+            namespace: The object's namespace. It is ignored for cluster-scoped resources.
+
+        Returns:
+            The resource, name and namespace.
+
+        Raises:
+            ValueError: The string is malformed, or the resource is unknown.
+        """
         resource, slash, name = text.partition("/")
         if not slash or not name or "/" in name:
             raise ValueError(f'{text!r} names no object: write it as kubectl does, such as "deployment/blog"')
@@ -86,12 +102,21 @@ class ObjectCommands:
         return Reference(found, name, namespace if found.namespaced else None)
 
     async def apply(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
-        """Creates or changes objects by server-side apply. Returns the stored objects.
+        """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
 
-        After a custom resource definition, waits until its resources are served.
+        Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
+        in the same call.
 
-        manifests: a file, a directory, YAML text, an object or several. namespace: for objects that name none. Raises ManifestError,
-        and StatusError if the server rejects an object; the objects before it stay applied.
+        Args:
+            manifests: A file, a directory, a YAML string, an object, or several of these.
+            namespace: The namespace for objects that do not specify one.
+
+        Returns:
+            The objects as the server has stored them.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or its kind is unknown.
+            StatusError: The server has rejected an object. The objects before it stay applied.
         """
         applied = []
         for obj in load_manifests(manifests):
@@ -116,24 +141,53 @@ class ObjectCommands:
         return applied
 
     async def get(self, reference: str, *, namespace: str = "default") -> Object | None:
-        """The object, such as "pod/web-0"; None if it does not exist."""
+        """Reads one object, like `kubectl get`.
+
+        Args:
+            reference: The object as kubectl names it, such as "pod/web-0".
+            namespace: The object's namespace.
+
+        Returns:
+            The object, or None if it does not exist.
+
+        Raises:
+            ValueError: The reference is malformed, or the resource is unknown.
+        """
         resource, name, where = await self.reference(reference, namespace)
         with ignoring("NotFound"):
             return await self._client.get(resource.name, name, where)
         return None
 
     async def list(self, resource: str, *, namespace: str | None = None, label_selector: str = "") -> list[Object]:
-        """The objects of a resource, such as "pods"; in all namespaces unless one is given.
+        """Lists the objects of a resource, like `kubectl get`.
 
-        Raises ValueError for an unknown one.
+        Args:
+            resource: The resource as kubectl names it, such as "pods".
+            namespace: The namespace to list; None means all namespaces.
+            label_selector: A label selector, such as "app=web,tier!=cache".
+
+        Returns:
+            The matching objects.
+
+        Raises:
+            ValueError: The resource is unknown.
         """
         found = await self._resource(resource)
         return (await self._client.list_all(found.name, namespace, label_selector=label_selector))[0]
 
     async def delete(self, reference: str, *, namespace: str = "default", timeout_s: float = WAIT_S) -> None:
-        """Deletes an object and waits until it is gone. What belongs to it is deleted later, as by `kubectl delete`.
+        """Deletes an object and waits until it is gone. Does nothing if it does not exist.
 
-        Does nothing if the object does not exist. Raises TimeoutError.
+        Dependents are deleted in the background, as with `kubectl delete`.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            namespace: The object's namespace.
+            timeout_s: How long to wait, in seconds of real time.
+
+        Raises:
+            TimeoutError: The object still exists, for example because of a finalizer.
+            ValueError: The reference is malformed, or the resource is unknown.
         """
         target = await self.reference(reference, namespace)
         resource, name, where = target
@@ -145,14 +199,26 @@ class ObjectCommands:
     async def wait(
         self, reference: str, until: Until = "exists", *, namespace: str = "default", timeout_s: float = WAIT_S
     ) -> Object:
-        """Waits for an object and returns it ({} if it is deleted).
+        """Waits until an object reaches a state, like `kubectl wait`. Use it instead of sleeping or polling.
 
-        As with `kubectl wait`, a condition does not count while its `observedGeneration`, or else that of the status, is older
-        than the object's generation. An object counts as deleted also if another one has taken its name.
+        As in kubectl, a condition does not count while its `observedGeneration`, or else that of the status, is older
+        than the object's generation. An object also counts as deleted if a new object has taken its name.
 
-        until: a condition that becomes True ("Available", "Ready", "Complete"), or another value ("Ready=False"); a phase
-        ("Running", "Succeeded"); both in upper or lower case; "exists"; "deleted"; or a function of the object. timeout_s: in
-        real time. Raises TimeoutError, which describes the object, and TypeError for a coroutine function.
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            until: The state to wait for: a condition that becomes True ("Available", "Ready", "Complete"), a condition
+                with another status ("Ready=False"), a phase ("Running", "Succeeded"), "exists", "deleted", or a
+                predicate that takes the object. Conditions and phases are case-insensitive.
+            namespace: The object's namespace.
+            timeout_s: How long to wait, in seconds of real time.
+
+        Returns:
+            The object in that state; {} if it was deleted.
+
+        Raises:
+            TimeoutError: The state was not reached. The message describes the object and what blocks it.
+            TypeError: `until` is a coroutine function.
+            ValueError: The reference is malformed, or the resource is unknown.
         """
         if inspect.iscoroutinefunction(until):
             raise TypeError("until must not be a coroutine function: its result would always be true")
@@ -165,7 +231,7 @@ class ObjectCommands:
     async def _watch_until(
         self, reference: str, target: Reference, first: Object | None, until: Until, timeout_s: float
     ) -> Object:
-        """The watch behind `wait` and `delete`. first: the object as it was before."""
+        """Runs the watch for `wait` and `delete`. `first` is the object's state before the watch."""
         (resource, name, where), last = target, first
 
         def is_done(found: Collection[Object]) -> bool:
@@ -185,11 +251,18 @@ class ObjectCommands:
         return last or {}
 
     async def why(self, reference: str = "", *, namespace: str | None = None) -> str:
-        """Says why an object is not ready, in one line; "" if it is. Without an object: a line for each that is not ready.
+        """Explains why objects are not ready. Use it in assertion messages, or to debug a stuck rollout.
 
-        Jobs that run are left out. Without an object, the alarms of the store come first.
+        Args:
+            reference: One object, such as "deployment/blog". The default is all objects except running Jobs; the
+                store's alarms are then listed first.
+            namespace: The namespace. None means all namespaces, or "default" if an object is named.
 
-        namespace: by default all of them; for an object, "default". Raises StatusError if the object does not exist.
+        Returns:
+            One line for each object that is not ready; "" if all are ready.
+
+        Raises:
+            StatusError: The named object does not exist.
         """
         if not reference:
             unready = await find_unready(self._client, namespace=namespace)
@@ -199,7 +272,9 @@ class ObjectCommands:
         return str(await explain(self._client, resource.kind, await self._client.get(resource.name, name, where)) or "")
 
     async def _explain(self, kind: str, obj: Object | None, until: Until) -> str:
-        """Why an object is not ready; "" also if that is not what somebody waits for, or if the server does not answer."""
+        """Returns why an object is not ready; "" if the caller waits for something else, or the server does not
+        respond.
+        """
         if obj is None or (until == "deleted" and not is_deleting(obj)) or (isinstance(until, str) and "=" in until):
             return ""
         with suppress(StatusError, ServerUnreachableError):
@@ -207,7 +282,19 @@ class ObjectCommands:
         return ""
 
     async def dump(self, *resources: str, namespace: str | None = None) -> str:
-        """Objects as YAML for `apply`: of these resources, or of all that can be created, except nodes, events and leases."""
+        """Exports objects as YAML that `apply` accepts. Server-set metadata, such as UIDs, is omitted.
+
+        Args:
+            *resources: The resources to export, such as "configmaps". The default is all that can be created, except
+                nodes, events and leases.
+            namespace: The namespace of namespaced objects; None means all namespaces.
+
+        Returns:
+            A multi-document YAML string.
+
+        Raises:
+            ValueError: A resource is unknown.
+        """
         if resources:
             chosen = [await self._resource(name) for name in resources]
         else:
@@ -226,7 +313,7 @@ class ObjectCommands:
 
 
 def _name_of(function: Callable[..., object]) -> str:
-    """The name of a function; the source line of a lambda."""
+    """Returns the name of a function, or the source line of a lambda."""
     name = getattr(function, "__name__", "as wanted")
     if name != "<lambda>":
         return name
@@ -260,7 +347,7 @@ def _matches(kind: str, obj: Object | None, until: Until) -> bool:
 
 
 def _describe(obj: Object | None) -> str:
-    """The phase and the conditions of an object; without them, the simple fields of its status."""
+    """Describes an object's phase and conditions; if it has neither, the scalar fields of its status."""
     if obj is None:
         return "it does not exist"
     status = status_of(obj)

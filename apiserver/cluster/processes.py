@@ -1,14 +1,14 @@
-"""A whole cluster as separate processes, started and supervised by this one.
+"""SupervisedCluster: a cluster with one process per component, supervised by the current process.
 
-    kvcluster serve × members   ◀── unix sockets ── apiserver serve ◀── HTTP ── apiserver scheduler | controllers | nodes
+    kvcluster serve × members  ◀── Unix sockets ── apiserver serve ◀── HTTP ── apiserver scheduler | controllers | nodes
 
-Each process runs this Python interpreter in a session of its own. They are ended in reverse order, with SIGTERM and after
-GRACE_S with SIGKILL, and also end when this process is killed (process/child.py). A scheduler, controllers or nodes that end
-by themselves are restarted (components.py), and so are members of the store. If the API server ends, another process does so
-repeatedly, or the data of the store is lost, `wait_failed` returns what has happened.
+Each child runs this Python interpreter in its own session. Children are stopped in reverse order, with SIGTERM and
+after GRACE_S with SIGKILL. They also exit if the supervisor is killed (process/child.py). The scheduler, controllers,
+nodes (components.py) and store members are restarted if they exit. `wait_failed` returns if the API server exits,
+another process exits repeatedly, or the store's data is lost.
 
-People can kill, pause and start the processes and the nodes over HTTP (control.py). What they have killed is not restarted until
-they start it.
+The control API (control.py) can kill, pause and start processes and nodes. Whatever it has killed is not restarted
+automatically.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, LoopClock, ServerUnreachableError, load_kubeconfig
 from apiserver.cluster.components import keep_running
-from apiserver.cluster.control import COMPONENTS, Control, call, pass_on, serve_control
-from apiserver.cluster.runtimes import check_cloud, check_runtime, choose_parts
+from apiserver.cluster.control import COMPONENTS, Control, call, forward_request, serve_control
+from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime
 from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.config import ApiServerConfig, Cloud
 from apiserver.errors import StatusError
@@ -39,14 +39,16 @@ from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster, descri
 from kvcluster.configuration.settings import arguments_of
 from kvcluster.process.child import child_command
 from kvcluster.process.private_dir import PrivateDir
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 GRACE_S = 1.5
 READY_S = 120.0
-"""Limit for the start of the API server and of the store. A process that ends is noticed at once, so only a hanging one waits."""
+"""Startup timeout for the API server and the store. An exit is detected at once, so only a hung process takes this
+long.
+"""
 POLL_S = 0.05
-TEND_S = 0.5
-"""Pause between two checks of the store's members."""
+MEMBER_CHECK_S = 0.5
+"""Interval of the liveness checks of the store's members."""
 ALARMS_S = 2.0
 """Interval of the checks for alarms and full disks."""
 
@@ -54,7 +56,7 @@ log = logging.getLogger(__name__)
 
 
 class Child:
-    """A process and its log file."""
+    """A child process and its log file."""
 
     def __init__(self, name: str, process: asyncio.subprocess.Process, log: Path) -> None:
         self.name = name
@@ -65,7 +67,7 @@ class Child:
     def tail(self, lines: int = 5) -> str:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         """Sends SIGTERM, and SIGKILL after GRACE_S."""
         if self.process.returncode is not None:
             return
@@ -79,13 +81,13 @@ class Child:
 
 
 class ProcessFailed(RuntimeError):
-    """A process ended by itself; the message contains the end of its log."""
+    """A process exited unexpectedly. The message contains the tail of its log."""
 
 
 async def _clear_old_alarm(store: ProcessCluster) -> None:
-    """Disarms a NOSPACE alarm of an earlier run or of a backup. Raises ProcessFailed if a disk is still full.
+    """Disarms a NOSPACE alarm from an earlier run or a snapshot. Raises ProcessFailed if a disk is still full.
 
-    The API server cannot start without writing, and nobody else can disarm the alarm while the cluster is down.
+    The API server cannot start without writing, and no client can disarm the alarm while the cluster is down.
     """
     rows = await store.status()
     if full := describe_disks(rows):
@@ -102,21 +104,22 @@ async def _log_alarms(store: ProcessCluster) -> None:
         await asyncio.sleep(ALARMS_S)
         rows = await store.status()
         found = describe_disks(rows) + describe_alarms(rows)
-        if found != known and any(row.id for row in rows):  # members that do not respond tell nothing
+        if found != known and any(row.id for row in rows):  # if no member responds, the alarms are unknown
             log.warning("%s", "; ".join(found) or "the store has no alarm any more")
             known = found
 
 
 class SupervisedCluster:
-    """A cluster of processes, with the same url, store_urls, store_tls, client(), start and stop as AsyncLocalCluster.
+    """A multi-process cluster, with the same url, store_urls, store_tls, client, start and stop as AsyncLocalCluster.
 
-    socket_dir      as in AsyncLocalCluster; the unix sockets always exist, because the API server uses them
-    scheduler_args  for `apiserver scheduler`; None: there is none
-    server          settings of the API server; its port is `port`
-    data_dir        where the store keeps its data, and the API server its certificates and keys, for a later start; None: in
-                    memory
+    Arguments that are not listed here are those of AsyncLocalCluster.
 
-    The other parameters are those of AsyncLocalCluster.
+    Args:
+        socket_dir: The directory for the store's Unix sockets. It is required, because the API server uses them.
+        scheduler_args: The arguments for `apiserver scheduler`; None disables the scheduler.
+        server: The API server's settings; `port` overrides its port.
+        data_dir: The data directory, which persists the store's data and the API server's certificates and keys across
+            restarts. With None, the data is in memory.
     """
 
     def __init__(
@@ -137,12 +140,12 @@ class SupervisedCluster:
         snapshot: Path | None = None,
     ) -> None:
         self._nodes = nodes
-        DeviceSource(devices)  # checks them
+        DeviceSource(devices)  # validates them
         self._devices = devices
         self._runtime = check_runtime(runtime)
         self._port = port
         self._scheduler_args = scheduler_args
-        self._controllers = ",".join(map(str, choose_parts(controllers, nodes, runtime, server.access)))
+        self._controllers = ",".join(map(str, add_implied_controllers(controllers, nodes, runtime, server.access)))
         self._cloud = "simulated" if check_cloud(cloud, nodes, runtime) else "none"
         self._directory = PrivateDir()
         self._data_dir = data_dir
@@ -158,7 +161,7 @@ class SupervisedCluster:
         self._store: ProcessCluster | None = None
         self._children: list[Child] = []
         self._wanted: dict[str, asyncio.Event] = {}
-        """Of the processes that are supervised, by name: set unless a person has killed the process."""
+        """An event for each supervised process, by name. It is set unless the control API has killed the process."""
         self._killed_members: set[str] = set()
         self._control = AsyncExitStack()
         self._supervised: list[asyncio.Task[None]] = []
@@ -207,7 +210,7 @@ class SupervisedCluster:
             )
             self.url = await self._wait_url(server)
             self._transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
-            self._supervised.append(asyncio.create_task(self._wait_ended(server)))
+            self._supervised.append(asyncio.create_task(self._wait_exited(server)))
             if self._scheduler_args is not None:
                 self._supervise("scheduler", *self._scheduler_args)
             if self._controllers:
@@ -240,26 +243,26 @@ class SupervisedCluster:
             serve_args=[*flags, "--client-cert-auth"] if tls.is_on else [],
             ready_s=READY_S,
         )
-        await self._store.start(ends_with_parent=True)
+        await self._store.start(exit_with_parent=True)
         self.store_urls = [member.flags["listen-client-urls"].split(",")[-1] for member in self._store.members]
         await _clear_old_alarm(self._store)
-        self._supervised.append(asyncio.create_task(self._tend(self._store)))
+        self._supervised.append(asyncio.create_task(self._supervise_store(self._store)))
         self._supervised.append(asyncio.create_task(_log_alarms(self._store)))
         return sockets
 
-    async def _tend(self, store: ProcessCluster) -> None:
-        """Starts members of the store again when they end. Raises ClusterError if the data is lost."""
+    async def _supervise_store(self, store: ProcessCluster) -> None:
+        """Restarts store members that have exited. Raises ClusterError if the data is lost."""
         while (
             self._member_count == 1 and not self._data_dir
-        ):  # it is never started again, even if it ends after this look
-            await asyncio.sleep(TEND_S)
+        ):  # it is never restarted, even if it exits after this check
+            await asyncio.sleep(MEMBER_CHECK_S)
             if not store.is_running("m0"):
-                raise ClusterError("the only member of the store has ended, and its data was in memory")
+                raise ClusterError("the only member of the store has exited, and its data was in memory")
         while True:
-            await asyncio.sleep(TEND_S)
-            for name, is_new in (await store.start_ended(besides=self._killed_members)).items():
+            await asyncio.sleep(MEMBER_CHECK_S)
+            for name, is_new in (await store.start_exited(besides=self._killed_members)).items():
                 how = "replaced by a new member, because its data was in memory" if is_new else "started again"
-                log.warning("member %s of the store had ended, and was %s", name, how)
+                log.warning("member %s of the store had exited, and was %s", name, how)
 
     def _supervise(self, name: str, *arguments: str) -> None:
         """Keeps `apiserver NAME` running."""
@@ -271,7 +274,7 @@ class SupervisedCluster:
             while await wanted.wait():
                 child = await self._spawn(name, name, "--kubeconfig", str(self.kubeconfig_path), *arguments)
                 try:
-                    await self._wait_ended(child)
+                    await self._wait_exited(child)
                 except ProcessFailed:
                     if wanted.is_set():
                         raise
@@ -281,10 +284,10 @@ class SupervisedCluster:
 
         self._supervised.append(asyncio.create_task(keep_running(name, run, LoopClock()), name=name))
 
-    async def _wait_ended(self, child: Child) -> None:
-        """Raises ProcessFailed when the process ends."""
+    async def _wait_exited(self, child: Child) -> None:
+        """Raises ProcessFailed when the process exits."""
         code = await child.process.wait()
-        raise ProcessFailed(f"{child.name} ended with exit code {code}:\n{child.tail()}")
+        raise ProcessFailed(f"{child.name} exited with code {code}:\n{child.tail()}")
 
     async def _spawn(self, name: str, *arguments: str) -> Child:
         log = Path(self._directory.name) / f"{name}.log"
@@ -302,10 +305,10 @@ class SupervisedCluster:
         async with asyncio.timeout(READY_S):
             while True:
                 if server.process.returncode is not None:
-                    raise ProcessFailed(f"{server.name} ended:\n{server.tail()}")
+                    raise ProcessFailed(f"{server.name} exited:\n{server.tail()}")
                 lines = server.log.read_text().splitlines()
                 found = [line.split()[-1] for line in lines if line.startswith("serving on ")]
-                if found and await self._answers():
+                if found and await self._responds():
                     return found[0]
                 await asyncio.sleep(POLL_S)
 
@@ -328,7 +331,7 @@ class SupervisedCluster:
         """An administrator's kubeconfig, written by the API server; removed by `stop`."""
         return Path(self._directory.name) / "kubeconfig"
 
-    async def _answers(self) -> bool:
+    async def _responds(self) -> bool:
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
         try:
             await Client(transport).raw("/version")
@@ -339,15 +342,15 @@ class SupervisedCluster:
             await transport.close()
 
     def pid_of(self, name: str) -> int:
-        """Process id of the apiserver, scheduler, controllers, nodes, or a member of the store (m0, m1, m2).
+        """Returns the PID of "apiserver", "scheduler", "controllers", "nodes", or a store member (m0, m1, m2).
 
-        Raises LookupError if that is not running.
+        Raises LookupError if the process is not running.
         """
         running = {member.name: member.pid for member in self.store.members if self.store.is_running(member.name)}
         return running.get(name) or self._child(name).process.pid
 
     def _socket(self, name: str) -> Path:
-        """Where a process answers the requests of control.py."""
+        """Returns the socket on which a process serves the control API."""
         return Path(self._directory.name) / f"{name}.sock"
 
     def _child(self, name: str) -> Child:
@@ -357,7 +360,7 @@ class SupervisedCluster:
                 return child
         raise LookupError(f"{name} is not running")
 
-    # -- what people do to the processes; the names are those of `pid_of` ------------------------------------------------
+    # -- fault injection; the process names are those of `pid_of` --------------------------------------------------------
 
     @property
     def store(self) -> ProcessCluster:
@@ -365,9 +368,9 @@ class SupervisedCluster:
         return self._store
 
     async def kill(self, name: str) -> None:
-        """Ends a process with SIGKILL until `start_again`. Raises LookupError if it is not running.
+        """Kills a process with SIGKILL; it stays down until `start_again`. Raises LookupError if it is not running.
 
-        Raises ValueError if the store would lose its data: members in memory need a quorum, also to start again.
+        Raises ValueError if the store would lose its data: in-memory members need a quorum, even to restart.
         """
         if name in self._wanted:
             child = self._child(name)
@@ -385,7 +388,7 @@ class SupervisedCluster:
         await self.store.faults.kill(name)
 
     async def pause(self, name: str) -> None:
-        """Freezes a process with SIGSTOP until `start_again`. Raises LookupError if it is not running."""
+        """Pauses a process with SIGSTOP until `start_again`. Raises LookupError if it is not running."""
         if name not in self._wanted:
             await self.store.faults.pause(name)
             return
@@ -394,7 +397,7 @@ class SupervisedCluster:
         child.process.send_signal(signal.SIGSTOP)
 
     async def start_again(self, name: str) -> None:
-        """Ends what `kill` or `pause` has begun. Raises ValueError if the process is running."""
+        """Restarts a killed process, or resumes a paused one. Raises ValueError if the process is running."""
         paused = [child for child in self._children if child.name == name and child.is_paused]
         if paused:
             paused[0].is_paused = False
@@ -411,20 +414,20 @@ class SupervisedCluster:
             self._wanted[name].set()
 
     async def wait_failed(self) -> str:
-        """Waits until a process has ended for good; returns a message for the user."""
+        """Waits until a process has failed permanently, and returns a message for the user."""
         done, _ = await asyncio.wait(self._supervised, return_when=asyncio.FIRST_COMPLETED)
         return str(done.pop().exception())
 
     async def stop(self) -> None:
-        """Ends all processes, the last one first. May be called twice."""
+        """Stops all processes in reverse order. Idempotent."""
         if self._transport is not None:
             await self._transport.close()
             self._transport = None
         supervised, self._supervised = self._supervised, []
-        await end_tasks(supervised)
+        await cancel_tasks(supervised)
         children, self._children = self._children, []
-        await asyncio.gather(*(child.end() for child in children if child.name != "apiserver"))
-        await asyncio.gather(*(child.end() for child in children))
+        await asyncio.gather(*(child.stop() for child in children if child.name != "apiserver"))
+        await asyncio.gather(*(child.stop() for child in children))
         await self._control.aclose()
         if self._store is not None:
             await self._store.stop()
@@ -434,7 +437,7 @@ class SupervisedCluster:
 
 
 class ProcessControl(Control):
-    """Controls a cluster of processes, from the one that supervises them. nodes: socket of the process with the nodes."""
+    """Controls a multi-process cluster from its supervisor. `nodes` is the socket of the node process."""
 
     def __init__(self, cluster: SupervisedCluster, nodes: Path) -> None:
         super().__init__()
@@ -450,6 +453,6 @@ class ProcessControl(Control):
             await call({"kill": cluster.kill, "pause": cluster.pause, "start": cluster.start_again}, verb, name)
             return
         request = Request("POST", f"/kvcluster/{name}/{verb}", {}, {}, b"", LOOPBACK_USER)
-        response = await pass_on(self._nodes, request)
+        response = await forward_request(self._nodes, request)
         if response.status != 200:
             raise ValueError(decode_json(response.whole_body).obj["message"])

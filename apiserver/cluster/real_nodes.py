@@ -1,10 +1,10 @@
-"""Nodes whose pods are running programs, all on this machine.
+"""Real nodes: kubelets that run pods as processes or containers on the local host.
 
-    run ─► a network for all pods (runtimes/node_network) ─► for each node: a container runtime and a kubelet
+    run ─► one pod network (runtimes/node_network) ─► for each node: a container runtime and a kubelet
        ├─► Services and DNS in that network (proxy)
-       └─► the cloud of this machine (clouds/local), and controllers for it and for volumes
+       └─► the local cloud provider (clouds/local), with its controllers and those for volumes
 
-When `run` ends, or this process is killed, no pod is left running.
+No pod is left running when `run` returns or this process is killed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from apiserver.client import Client, LoopClock, TimerClock
-from apiserver.cluster.machine import Machine, open_machine
+from apiserver.cluster.node_host import NodeHost, open_node_host
 from apiserver.controllers import ControllerManager, LocalVolumeController
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
 from apiserver.nodes.kubelet import ClusterDns, Kubelet, NodeIdentity
@@ -29,21 +29,22 @@ log = logging.getLogger(__name__)
 
 CHECK_S = 1.0
 RESTART_S = 10.0
-"""How long after an error a kubelet is started again: RestartSec of kubeadm's systemd unit."""
+"""The delay before a failed kubelet is restarted: RestartSec of kubeadm's systemd unit."""
 SERVICES = ServiceNetwork()
 CLOUD_AGENT, PROXY_AGENT = "cloud-controller-manager/kvcluster", "kube-proxy/kvcluster"
 
 
 class RealNodes:
-    """Runs several nodes on this machine: node-FIRST, node-FIRST+1, …
+    """Runs the nodes node-FIRST, node-FIRST+1, … on the local host.
 
-    client        of the API server
-    count         number of nodes
-    clock         for delays, and the times in the objects
-    runtime       see `RUNTIMES`
-    first         number of the first node
-    host          address of this machine where API servers that cannot use unix sockets reach the kubelets; "": nowhere
-    open_machine  opens the network and the runtimes of the nodes; a test can give others
+    Args:
+        client: A client of the API server.
+        count: The number of nodes.
+        clock: The clock for delays and timestamps.
+        runtime: An internal runtime name (see `RUNTIMES`).
+        first: The number of the first node.
+        host: The address at which the kubelets listen for API servers that cannot use Unix sockets; "" disables it.
+        open_node_host: Opens the nodes' network and runtimes. Tests can inject fakes.
     """
 
     def __init__(
@@ -55,9 +56,9 @@ class RealNodes:
         runtime: str,
         first: int = 0,
         host: str = "",
-        open_machine: Callable[[str, TimerClock], AbstractAsyncContextManager[Machine]] = open_machine,
+        open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
     ) -> None:
-        self._open_machine = open_machine
+        self._open_machine = open_node_host
         self._runtime = runtime
         self._client = client
         self._host = host
@@ -69,24 +70,24 @@ class RealNodes:
         self._paused: dict[str, asyncio.Event] = {}  # set when the kubelet may start again
         self._kubelet_tasks: dict[str, asyncio.Task[None]] = {}
         self._start: Callable[[str], None] | None = None
-        self.kubelets: dict[str, Kubelet] = {}  # those that run, by the name of their node
+        self.kubelets: dict[str, Kubelet] = {}  # the running kubelets, by node name
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until cancelled."""
         with PrivateDir() as private:
-            async with self._open_machine(self._runtime, self._clock) as machine:
-                if machine.network.limits:
-                    log.warning("%s", machine.network.limits)
+            async with self._open_machine(self._runtime, self._clock) as node_host:
+                if node_host.network.limits:
+                    log.warning("%s", node_host.network.limits)
                 try:
-                    await self._run(machine, Path(private))
+                    await self._run(node_host, Path(private))
                 finally:
-                    await machine.network.remove_dir(private)
+                    await node_host.network.remove_dir(private)
 
-    async def _run(self, machine: Machine, directory: Path) -> None:
-        network = machine.network
+    async def _run(self, node_host: NodeHost, directory: Path) -> None:
+        network = node_host.network
 
         def start(name: str) -> None:
-            self._tasks[name] = group.create_task(self._run_node(name, machine, directory / name))
+            self._tasks[name] = group.create_task(self._run_node(name, node_host, directory / name))
 
         self._start = start
         datagrams = network.connect_datagrams if isinstance(network, NodeNamespace) else None
@@ -111,18 +112,18 @@ class RealNodes:
                     start(f"node-{index}")
                 while network.is_running:
                     await self._clock.routine.sleep(CHECK_S)
-                raise RuntimeError("the network of the pods has ended, and the pods with it")
+                raise RuntimeError("the pod network has stopped, and the pods with it")
         finally:
             cloud.close()
 
-    async def _run_node(self, name: str, machine: Machine, directory: Path) -> None:
+    async def _run_node(self, name: str, node_host: NodeHost, directory: Path) -> None:
         """Runs a node until cancelled. If its kubelet fails, the pods continue to run, and a new kubelet finds them."""
         taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
-        has_services = isinstance(machine.network, NodeNamespace)
+        has_services = isinstance(node_host.network, NodeNamespace)
         dns = ClusterDns(SERVICES.dns_address if has_services else "", SERVICES.domain)
         task = asyncio.current_task()
         assert task is not None
-        async with machine.network.node_address() as address, machine.open_runtime(name, address) as runtime:
+        async with node_host.network.node_address() as address, node_host.open_runtime(name, address) as runtime:
             identity = NodeIdentity(name, address, self._host, taints=(taint,))
             while True:
                 self.kubelets[name] = kubelet = Kubelet(
@@ -138,7 +139,7 @@ class RealNodes:
                     log.exception("the kubelet of %s has failed", name)
                 finally:
                     del self.kubelets[name]
-                if task.cancelling():  # the kubelet was cancelled, and failed while it ended
+                if task.cancelling():  # the kubelet was cancelled, and failed during its shutdown
                     return
                 if name in self._paused:
                     await self._paused[name].wait()
@@ -146,15 +147,15 @@ class RealNodes:
                     await self._clock.sleep(RESTART_S)
 
     async def kill(self, name: str) -> None:
-        """Ends a node's kubelet and its programs at once, as a power failure does. Raises ValueError if it does not run."""
+        """Kills a node's kubelet and pods at once, like a power failure. Raises ValueError if it is not running."""
         if name not in self._tasks:
             raise ValueError(f"{name} is not running")
         self._lost.add(name)
         self._killed.add(name)
-        await self._end(name)
+        await self._stop(name)
 
     async def pause(self, name: str) -> None:
-        """Ends only the kubelet; the programs continue to run. Raises ValueError if it does not run."""
+        """Stops only the kubelet; the pods keep running. Raises ValueError if it is not running."""
         if name not in self.kubelets:
             raise ValueError(f"{name} is not running")
         self._paused[name] = asyncio.Event()
@@ -163,7 +164,7 @@ class RealNodes:
         await asyncio.wait([running])
 
     def start(self, name: str) -> None:
-        """Starts a node again after `kill`, or its kubelet after `pause`. Raises ValueError if neither has ended it."""
+        """Restarts a node after `kill`, or its kubelet after `pause`. Raises ValueError if it was not stopped."""
         if name in self._paused:
             self._paused.pop(name).set()
             return
@@ -175,12 +176,12 @@ class RealNodes:
         self._start(name)
 
     async def _remove(self, name: str) -> None:
-        """Ends a node whose Node object was deleted. A later node may have the same name."""
+        """Stops a node whose Node object was deleted. A later node may reuse the name."""
         if name in self._tasks:
-            await self._end(name)
+            await self._stop(name)
         self._lost.discard(name)
 
-    async def _end(self, name: str) -> None:
+    async def _stop(self, name: str) -> None:
         task = self._tasks.pop(name)
         self._paused.pop(name, None)
         task.cancel()

@@ -1,9 +1,10 @@
-"""Tells what the API server itself remembers of past writes.
+"""Serves the API server's record of past writes: object history and authors.
 
-GET /kvcluster/history?object=pod/web    the changes of an object (history.py); namespace: "default" unless given
-GET /kvcluster/authors?after=1234        who has made the newest writes after a revision of the store (authors.py):
-                                         {"first": 17, "writes": {"1235": {"time": SECONDS, "user": …, "user_agent": …,
-                                         "program": …}}}; first: the first revision that is remembered, 0 if there is none
+GET /kvcluster/history?object=pod/web    the changes of an object (history.py); `namespace` defaults to "default"
+GET /kvcluster/authors?after=1234        the authors of the recent writes after a store revision (authors.py):
+                                         {"first": 17, "writes": {"1235": {"time": SECONDS, "user": …,
+                                         "user_agent": …, "manager": …}}}
+                                         first: the oldest recorded revision, or 0 if there is none
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ PREFIX = "/kvcluster/"
 
 
 class Records:
-    """registry, store: of the API server. connect: returns a client of the server, which may not have started yet."""
+    """The history of an API server's writes. `connect` returns a client of the server, which may not be started yet."""
 
     def __init__(self, registry: Registry, store: KvClient, connect: Callable[[], Client]) -> None:
         self._registry = registry
@@ -33,11 +34,13 @@ class Records:
         self._begin = 0
 
     async def begin(self) -> None:
-        """The history begins now."""
+        """Starts the history at the current revision."""
         self._begin = (await self._store.get(b"\0")).revision
 
     async def history(self, reference: str = "", namespace: str = "default") -> History:
-        """reference: one object, such as "pods/web-0"; "": all, without events and leases. Raises ValueError."""
+        """Returns the history of an object such as "pods/web-0"; with "", of all but Events and Leases. Raises
+        ValueError.
+        """
         registry, only = self._registry, b""
         if reference:
             commands = ObjectCommands(self._connect())
@@ -52,23 +55,23 @@ class Records:
     def authors(self, after: int) -> dict[str, Any]:
         writers = self._registry.writers
         writes = {
-            str(revision): {"time": time_s, "user": by.user, "user_agent": by.user_agent, "program": by.manager}
+            str(revision): {"time": time_s, "user": by.user, "user_agent": by.user_agent, "manager": by.manager}
             for revision, (time_s, by) in writers.after(after)
         }
         return {"first": writers.first, "writes": writes}
 
     def before(self, others: Extension) -> Extension:
-        """Answers these requests, and passes all others on."""
+        """Returns an extension that handles these two endpoints, and delegates other requests to `others`."""
 
-        async def answer(request: Request, serve: Serve) -> Response | None:
-            question, query = request.path.removeprefix(PREFIX), request.query
-            if question not in ("history", "authors"):
+        async def handle(request: Request, serve: Serve) -> Response | None:
+            endpoint, query = request.path.removeprefix(PREFIX), request.query
+            if endpoint not in ("history", "authors"):
                 return await others(request, serve)
             if request.method != "GET":
                 raise method_not_allowed()
             result: dict[str, Any]
             try:
-                if question == "authors":
+                if endpoint == "authors":
                     result = self.authors(int(query.get("after", 0)))
                 else:
                     history = await self.history(query["object"], query.get("namespace", "default"))
@@ -77,4 +80,4 @@ class Records:
                 raise bad_request(f"expected ?object=pod/web or ?after=1234: {error}") from None
             return Response(200, {"Content-Type": "application/json"}, encode(result))
 
-        return answer
+        return handle

@@ -1,4 +1,4 @@
-"""The ways in which the pods of a cluster can run."""
+"""Validates the pod runtime (simulated, process or cri), and derives the settings that depend on it."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -11,11 +11,11 @@ T = TypeVar("T")
 
 CLOUDS = get_args(Cloud)
 RUNTIMES = get_args(Runtime)
-"""Internally, a runtime is named by one of these, or by "cri:PATH" for a container runtime that listens on this unix socket."""
+"""An internal runtime name is one of these, or "cri:PATH" for a container runtime that listens on that Unix socket."""
 
 
 def name_runtime(runtime: Runtime, socket: str | Path | None) -> str:
-    """The internal name of a runtime, see `RUNTIMES`. Raises ValueError for a socket without the runtime cri."""
+    """Returns the internal name of a runtime (see `RUNTIMES`). Raises ValueError for a socket without "cri"."""
     if socket is None:
         return runtime
     if runtime != "cri":
@@ -24,7 +24,7 @@ def name_runtime(runtime: Runtime, socket: str | Path | None) -> str:
 
 
 def check_runtime(name: str) -> str:
-    """Raises ValueError for an unknown one, and for one that this machine cannot run."""
+    """Returns the name. Raises ValueError if the runtime is unknown, or if the host cannot run it."""
     kind, _, socket = name.partition(":")
     if kind not in RUNTIMES or (socket and kind != "cri"):
         raise ValueError(f"runtime is {name!r}; it must be one of: {', '.join(RUNTIMES)}")
@@ -32,22 +32,24 @@ def check_runtime(name: str) -> str:
         raise ValueError(f"no container runtime listens at {socket}: there is no such socket")
     if name == "process" and not can_protect_files():
         raise ValueError(
-            "with the runtime process, pods could change your files on this machine: it rejects namespaces, and has no Landlock, "
+            "with the runtime process, pods could change your files: this host does not allow namespaces, and has no Landlock, "
             "which Linux 6.2 and newer have"
         )
     if name == "cri" and (missing := missing_packages("cri")):
-        from apiserver.nodes.runtimes.cri import find_engine  # here, because few clusters have this runtime
+        from apiserver.nodes.runtimes.cri import find_engine  # lazy: few clusters use this runtime
 
         hint = "" if find_engine() else "; to build images, also buildah"
         raise ValueError(
-            f"the runtime cri needs programs that are not installed: apt-get install {' '.join(missing)}{hint}"
+            f"the runtime cri needs binaries that are not installed: apt-get install {' '.join(missing)}{hint}"
         )
     return name
 
 
-def choose_parts(controllers: Iterable[T], nodes: int, runtime: str, access: AccessConfig) -> tuple[T | str, ...]:
-    """The controllers for a cluster with these nodes: simulated ones have no volumes of their own, and machines need more."""
-    from apiserver.controllers import FOR_MACHINES, SIMULATED_VOLUMES  # here, because the nodes' own process has none
+def add_implied_controllers(
+    controllers: Iterable[T], nodes: int, runtime: str, access: AccessConfig
+) -> tuple[T | str, ...]:
+    """Adds to "*" the controllers for simulated volumes and, with the Node authorizer, those for joining machines."""
+    from apiserver.controllers import FOR_MACHINES, SIMULATED_VOLUMES  # lazy: the node process runs none
 
     chosen: tuple[T | str, ...] = tuple(controllers)
     if "*" in chosen and nodes and runtime == "simulated":
@@ -58,17 +60,17 @@ def choose_parts(controllers: Iterable[T], nodes: int, runtime: str, access: Acc
 
 
 def check_cloud(name: str, nodes: int, runtime: str) -> bool:
-    """Whether the cluster has a simulated cloud, which belongs to simulated nodes. Raises ValueError for an unknown one."""
+    """Returns whether the simulated cloud provider runs; it needs simulated nodes. Raises ValueError if unknown."""
     if name not in CLOUDS:
         raise ValueError(f"cloud is {name!r}; it must be one of: {', '.join(CLOUDS)}")
     return name == "simulated" and nodes > 0 and runtime == "simulated"
 
 
 def protect(access: AccessConfig, runtime: str) -> AccessConfig:
-    """Access control for a cluster with this runtime.
+    """Returns the access control settings for a cluster with this runtime.
 
-    Pods that are programs have the rights of the user who started the cluster, so nobody else may create them: an open API
-    server gets TLS and roles, unless `is_exposed` allows everybody everything.
+    Real pods run with the permissions of the user who started the cluster, so no one else may create them. An open API
+    server therefore gets TLS and RBAC, unless `is_exposed` explicitly allows everything.
     """
     if runtime == "simulated" or access.is_exposed or not access.is_open:
         return access

@@ -1,8 +1,9 @@
-"""Decides how clients reach the store of a local cluster: by unix sockets, by TCP ports, or not at all.
+"""Configures how clients reach a local cluster's store: over Unix sockets, over TCP with mTLS, or not at all.
 
-The store contains all Secrets and roles, so nobody should bypass the API server. A unix socket has mode 0600: only the user
-who started the cluster can connect. If the API server authenticates its clients, TCP ports require client certificates from a
-CA of their own, as kubeadm sets up etcd: a certificate for the API server is not valid for the store.
+The store contains all Secrets and RBAC rules, so clients must not bypass the API server. A Unix socket has mode 0600:
+only the user who started the cluster can connect. If the API server authenticates its clients, the TCP ports require
+client certificates from a separate CA, as kubeadm sets up etcd: a certificate for the API server is not valid for the
+store.
 """
 
 from __future__ import annotations
@@ -25,12 +26,16 @@ MAX_SOCKET_PATH_BYTES = 100
 class StoreAccess:
     """The sockets, ports and certificates of a store.
 
-    members                 number of members
-    socket_dir              for the members' unix sockets; None: there are none
-    port                    the first member's; 0: any free port; None: no ports
-    is_secured              whether the ports require client certificates
-    sockets                 one path per member, or none
-    server_tls, client_tls  certificate files for the members and for their clients at the TCP ports; empty for plain HTTP
+    Args:
+        members: The number of members.
+        socket_dir: The directory for the members' Unix sockets; None disables them.
+        port: The first member's port; 0 picks free ports, and None opens no ports.
+        is_secured: Whether the ports require client certificates.
+
+    Attributes:
+        sockets: One path per member, or none.
+        server_tls: The members' certificate files for the TCP ports; empty for plain HTTP.
+        client_tls: The corresponding files for clients.
     """
 
     def __init__(self, members: int, socket_dir: Path | None, port: int | None, *, is_secured: bool) -> None:
@@ -50,9 +55,7 @@ class StoreAccess:
         return [self._port + offset if self._port else 0 for offset in MEMBER_PORTS[: self._member_count]]
 
     def _choose_sockets(self, directory: Path) -> list[Path]:
-        """Paths store.sock, store-2.sock, … in `directory`; in a temporary directory if a path is too long or in use by another
-        cluster.
-        """
+        """Returns store.sock, store-2.sock, … in `directory`, or in a temporary one if a path is too long or in use."""
         names = ["store.sock", *(f"store-{number}.sock" for number in range(2, self._member_count + 1))]
         paths = [directory / name for name in names]
         if any(len(str(path).encode()) > MAX_SOCKET_PATH_BYTES or _is_served(path) for path in paths):
@@ -81,7 +84,7 @@ class StoreAccess:
         self.client_tls = TlsConfig(files["ca.crt"], files["client.crt"], files["client.key"])
 
     def close(self) -> None:
-        """Removes temporary files, and sockets of members that were killed. May be called twice."""
+        """Removes temporary files, and the sockets of killed members. Idempotent."""
         for path in self.sockets:
             if path.is_socket():
                 path.unlink(missing_ok=True)

@@ -1,17 +1,7 @@
-"""A Kubernetes cluster for tests and scripts, in a thread of this process, usable from every thread and event loop.
+"""LocalCluster: a fake Kubernetes cluster for tests and scripts, which runs in a background thread.
 
-    with LocalCluster(nodes=1) as kube:                     # or `async with`
-        kube.url, kube.kubeconfig_path                      # for any client
-        kube.apply("site.yaml")
-        kube.wait("deployment/blog", "Available")
-        kube.fail(verb="create", resource="jobs", status=500, times=2)
-        kube.node("node-0").fail()
-        kube.advance(minutes=6)
-        print(kube.why())                                   # what is not ready, and what stands in its way
-        print(kube.history("pods/blog-0"))                  # the changes, with their times and authors
-        kube.reset()
-
-Calls block until they are done; `await kube.aio.wait(…)` is the same for coroutines.
+It is the synchronous facade of AsyncLocalCluster (aio.py). Its role resembles that of controller-runtime's envtest, but
+it also has a scheduler, controllers and nodes.
 """
 
 from __future__ import annotations
@@ -29,9 +19,9 @@ from apiserver.cluster.handles import Fault, Node, Pods, Requests
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.cluster.objects import ObjectCommands
 from apiserver.nodes.simulated import Fleet
-from apiserver.server.fault_injection import Faults
+from apiserver.server.fault_injection import ApiFaults
 from kvcluster.configuration.arguments import with_arguments_of
-from kvcluster.process.loop_thread import AwaitableFrontEnd, LoopThread, SyncFacade, blocking
+from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
 from kvcluster.process.private_dir import PrivateDir
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
@@ -43,12 +33,12 @@ READ_AT_IMPORT = [
     for package in ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
     for module in ("", ".kube_config")
 ]
-"""These modules read KUBECONFIG when they are imported, and would use the user's own cluster later."""
+"""These modules read KUBECONFIG at import time, and would otherwise keep using the user's own cluster."""
 
 
 @contextmanager
 def _changed(names: MutableMapping[str, Any], name: str, value: str | None) -> Iterator[None]:
-    """Sets a name inside the block; None removes it."""
+    """Sets a key inside the block; None removes it."""
     before = names.pop(name, None)
     if value is not None:
         names[name] = value
@@ -61,15 +51,31 @@ def _changed(names: MutableMapping[str, Any], name: str, value: str | None) -> I
 
 
 class LocalCluster(SyncFacade[AsyncLocalCluster]):
-    """A cluster in a thread. `with` or `async with` starts and stops it; the nodes are Ready then. It can be started once.
+    """A fake Kubernetes cluster for tests and scripts: a store, API server, scheduler, controllers and nodes.
 
-    Arguments of several methods:
+    Use it to test operators, controllers and manifests against the Kubernetes API, with fault injection and a virtual
+    clock. Any client can connect through `url` or `kubeconfig_path`. In pytest, the `kube` fixture provides a cluster
+    and resets it between tests.
 
-    reference       an object, as kubectl names it: "deployment/blog", "sites.example.com/blue"
-    namespace       of the object; None: all namespaces
-    label_selector  as for `kubectl get --selector`: "app=web,tier!=cache"
-    seconds         in the cluster's time
-    timeout_s       limit in seconds of real time; after it, TimeoutError is raised
+    `with` or `async with` starts the cluster, waits until its nodes are Ready, and stops it on exit. An instance can be
+    started only once. The cluster runs in a background thread and keeps its data in memory. Its methods block until
+    they are done and can be called from any thread; `aio` offers them as coroutines.
+
+    Objects are named as in kubectl, such as "deployment/blog" or "sites.example.com/blue". Arguments called `seconds`
+    refer to the cluster's clock. Arguments called `timeout_s` are in seconds of real time, and raise `TimeoutError`
+    when they expire.
+
+    Example:
+
+        with LocalCluster(nodes=1) as kube:
+            kube.apply("site.yaml")
+            kube.wait("deployment/blog", "Available")
+            kube.fail(verb="create", resource="jobs", status=500, times=2)
+            kube.node("node-0").fail()
+            kube.advance(minutes=6)
+            print(kube.why())  # what is not ready, and why
+            print(kube.history("deployment/blog"))  # the changes, with their times and authors
+            kube.reset()
     """
 
     @with_arguments_of(AsyncLocalCluster)
@@ -84,7 +90,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         await self._inner.set_baseline()
 
     def stop(self) -> None:
-        """Stops it. Does nothing if it is not running."""
+        """Stops the cluster and removes its kubeconfig file. Does nothing if it is not running."""
         super().stop()
         if self._directory is not None:
             self._directory.cleanup()
@@ -94,19 +100,25 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
 
     @property
     def url(self) -> str:
-        """The URL of the API server."""
+        """The URL of the API server, such as "http://127.0.0.1:41234"."""
         self._check_started()
         return self._inner.url
 
     @property
     def store_url(self) -> str:
-        """The URL of the store for etcd clients. Raises RuntimeError unless the cluster was made with `store_port=0`."""
+        """The URL of the store, for etcd clients.
+
+        Raises:
+            RuntimeError: The store has neither a port nor a socket. Pass `store_port=0`.
+        """
         self._check_started()
         return self._inner.store_url
 
     @property
     def kubeconfig_path(self) -> Path:
-        """A kubeconfig file for an administrator, which exists while the cluster runs."""
+        """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists while the cluster
+        runs.
+        """
         self._check_started()
         if self._directory is None:
             self._directory = PrivateDir()
@@ -115,9 +127,13 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
 
     @contextmanager
     def env(self) -> Iterator[Path]:
-        """Sets KUBECONFIG to this cluster inside the block, for programs and clients that read it.
+        """Points KUBECONFIG at this cluster inside a `with` block.
 
-        Unsets the variables that would lead clients to another cluster, if this process runs in a pod.
+        Use it for subprocesses and client libraries that load their configuration from the environment. It also unsets
+        the in-cluster variables, which would lead clients to another cluster if this process runs in a pod.
+
+        Yields:
+            The path of the kubeconfig.
         """
         path = str(self.kubeconfig_path)
         with ExitStack() as changes:
@@ -129,20 +145,30 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
             yield self.kubeconfig_path
 
     def client(self, *, user_agent: str = "") -> Client:
-        """A client for coroutines, over HTTP, in the caller's event loop. Close it: `async with kube.client() as client`.
+        """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.
 
-        user_agent: names the program in the journal of requests, and as the manager of the fields that it sets.
+        Args:
+            user_agent: Identifies the client in the request log, and is its field manager.
+
+        Returns:
+            A client that the caller must close, usually with `async with kube.client() as client`.
         """
-        from apiserver.client import HttpTransport, load_kubeconfig  # here, because aiohttp takes 0.2 s to load
+        from apiserver.client import HttpTransport, load_kubeconfig  # lazy: aiohttp takes 0.2 s to load
 
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
         return Client(transport, user_agent=user_agent)
 
     kubeconfig = blocking(AsyncLocalCluster.kubeconfig)
 
-    def page(self) -> str:
-        """Opens a web page that shows the cluster, beside a test that waits. Returns its URL."""
-        url: str = self._call(AsyncLocalCluster.page, self._inner)
+    def dashboard(self) -> str:
+        """Opens the dashboard in a web browser.
+
+        Use it to inspect the cluster while a test waits, for example at a breakpoint. It runs until the cluster stops.
+
+        Returns:
+            The dashboard's URL. It contains a secret token, so keep it private.
+        """
+        url: str = self._call(AsyncLocalCluster.dashboard, self._inner)
         import webbrowser
 
         webbrowser.open(url)
@@ -169,20 +195,20 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
 
     @property
     def requests(self) -> Requests:
-        """The requests since the start or the last reset; without those of the cluster's own parts."""
+        """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
         self._check_started()
-        return Requests(self._thread, self._inner.traffic.requests)
+        return Requests(self._thread, self._inner.fault_injector.requests)
 
     history = blocking(AsyncLocalCluster.history)
-    fail = blocking(Faults.fail, of="traffic.faults", handle=Fault)
-    delay = blocking(Faults.delay, of="traffic.faults", handle=Fault)
-    hang = blocking(Faults.hang, of="traffic.faults", handle=Fault)
-    cut = blocking(Faults.cut, of="traffic.faults", handle=Fault)
-    drop_watches = blocking(Faults.drop_watches, of="traffic.faults", handle=Fault)
-    expire_watches = blocking(Faults.expire_watches, of="traffic.faults", handle=Fault)
-    delay_watches = blocking(Faults.delay_watches, of="traffic.faults", handle=Fault)
-    hold_events = blocking(Faults.hold_events, of="traffic.faults", handle=Fault)
-    end_faults = blocking(Faults.clear, of="traffic.faults")
+    fail = blocking(ApiFaults.fail, of="fault_injector.faults", handle=Fault)
+    delay = blocking(ApiFaults.delay, of="fault_injector.faults", handle=Fault)
+    hang = blocking(ApiFaults.hang, of="fault_injector.faults", handle=Fault)
+    cut = blocking(ApiFaults.cut, of="fault_injector.faults", handle=Fault)
+    drop_watches = blocking(ApiFaults.drop_watches, of="fault_injector.faults", handle=Fault)
+    expire_watches = blocking(ApiFaults.expire_watches, of="fault_injector.faults", handle=Fault)
+    delay_watches = blocking(ApiFaults.delay_watches, of="fault_injector.faults", handle=Fault)
+    hold_events = blocking(ApiFaults.hold_events, of="fault_injector.faults", handle=Fault)
+    end_faults = blocking(ApiFaults.clear, of="fault_injector.faults")
 
     # -- time and state -------------------------------------------------------------------------------------------------
 
@@ -195,9 +221,12 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
 
     @property
     def aio(self) -> AwaitableLocalCluster:
-        """The same methods for coroutines: `await kube.aio.wait(…)` leaves the caller's event loop free."""
+        """The same methods as coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
         return AwaitableLocalCluster(self)
 
 
-class AwaitableLocalCluster(AwaitableFrontEnd, LocalCluster):
-    """A LocalCluster whose methods are coroutines."""
+class AwaitableLocalCluster(AsyncFacade, LocalCluster):
+    """A view of a `LocalCluster` whose methods are coroutines, as returned by `kube.aio`.
+
+    Use it when the code under test runs in the test's own event loop, which a blocking call would stall.
+    """

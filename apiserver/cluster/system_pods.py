@@ -1,9 +1,10 @@
-"""Shows the parts of the control plane as pods in kube-system, where programs look for them to see whether a cluster lives.
+"""Mirror pods for the control plane in kube-system, where tools look for them to check a cluster's health.
 
-    etcd-m0   kube-apiserver-node-0   kube-controller-manager-node-0   kube-scheduler-node-0   kube-dns-node-0 (if it runs)
+    etcd-m0  kube-apiserver-node-0  kube-controller-manager-node-0  kube-scheduler-node-0  kube-dns-node-0 (if it runs)
 
-They look like the static pods of kubeadm's clusters, but are no containers: kubelets and `kubectl drain` leave them alone. They
-request nothing, so that the scheduler treats their node like the others. A part that was killed or paused is not Ready.
+They look like kubeadm's static pods, but have no containers: kubelets and `kubectl drain` ignore them. They request no
+resources, so that the scheduler treats their node like the others. The pod of a killed or paused component is not
+Ready.
 """
 
 from __future__ import annotations
@@ -19,21 +20,21 @@ from apiserver.client import MIRROR, Client, Object, ServerUnreachableError, is_
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports import build_pod_conditions, keep_times
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement import is_machine
+from apiserver.objects.placement import is_external_node
 
 log = logging.getLogger(__name__)
 
 NAMESPACE = "kube-system"
 CHECK_S = 5.0
-"""Pause between two comparisons of the pods with the parts."""
+"""The interval at which the pods are reconciled with the components."""
 OWN = "kvcluster"
 """The value of the annotation MIRROR that distinguishes these pods from those of kubelets."""
-WELL = ("leader", "follower", "learner")
+HEALTHY_ROLES = ("leader", "follower", "learner")
 DNS = "kube-dns"
 
 
 class SystemPod(NamedTuple):
-    """component: the name of its container. labels: as those of kubeadm."""
+    """A desired mirror pod. `component` is the name of its container, and `labels` follow kubeadm."""
 
     name: str
     component: str
@@ -42,22 +43,25 @@ class SystemPod(NamedTuple):
 
 
 async def find_system_pods(client: Client, node: str) -> list[SystemPod]:
-    """What the cluster consists of now. Raises StatusError."""
+    """Returns a desired pod for each current component. Raises StatusError."""
     state = await client.raw("/kvcluster/members")
-    found = [(f"etcd-{each['name']}", "etcd", each["role"] in WELL) for each in state["members"]]
-    parts = {"kube-apiserver": "", "kube-controller-manager": "controllers", "kube-scheduler": "scheduler"}
-    found += [(f"{name}-{node}", name, part not in state["stopped"]) for name, part in parts.items()]
-    pods = [SystemPod(name, part, {"component": part, "tier": "control-plane"}, well) for name, part, well in found]
+    found = [(f"etcd-{each['name']}", "etcd", each["role"] in HEALTHY_ROLES) for each in state["members"]]
+    components = {"kube-apiserver": "", "kube-controller-manager": "controllers", "kube-scheduler": "scheduler"}
+    found += [(f"{name}-{node}", name, component not in state["stopped"]) for name, component in components.items()]
+    pods = [
+        SystemPod(name, component, {"component": component, "tier": "control-plane"}, is_healthy)
+        for name, component, is_healthy in found
+    ]
     with ignoring("NotFound"):
         service = await client.get("services", DNS, NAMESPACE)
-        if not service["spec"].get("selector"):  # otherwise it is a DNS server of the user, who has pods for it
+        if not service["spec"].get("selector"):  # with a selector, it is the user's own DNS server, which has real pods
             pods.append(SystemPod(f"{DNS}-{node}", DNS, {"k8s-app": DNS}, is_ready=True))
     return pods
 
 
 @asynccontextmanager
 async def keep_system_pods(client: Client) -> AsyncIterator[None]:
-    """Keeps the pods like the parts of the cluster inside the block, at whose beginning they exist."""
+    """Creates the mirror pods, and keeps reconciling them inside the block."""
 
     async def update() -> None:
         try:
@@ -79,7 +83,7 @@ async def keep_system_pods(client: Client) -> AsyncIterator[None]:
 
 
 async def update_system_pods(client: Client) -> None:
-    """Creates, changes and deletes pods, so that they show the parts of the cluster. Raises StatusError."""
+    """Reconciles the mirror pods with the cluster's components once. Raises StatusError."""
     stored, _ = await client.list_all("pods", NAMESPACE)
     known = {
         pod["metadata"]["name"]: pod for pod in stored if (pod["metadata"].get("annotations") or {}).get(MIRROR) == OWN
@@ -104,12 +108,13 @@ async def update_system_pods(client: Client) -> None:
 
 
 async def _find_node(client: Client, present: set[str]) -> Object | None:
-    """One of the present nodes if it still exists, or else the first one. There may be thousands, which are listed only then."""
+    """Returns one of the `present` nodes if it still exists. Only otherwise lists all nodes, and picks the first."""
     for name in present:
         with ignoring("NotFound"):
             return await client.get("nodes", name)
     nodes, _ = await client.list_all("nodes")
-    nodes = [node for node in nodes if not is_machine(node)]  # a kubelet deletes pods that it has not made
+    # a kubelet deletes mirror pods that it has not created
+    nodes = [node for node in nodes if not is_external_node(node)]
     return min(nodes, key=lambda each: (len(each["metadata"]["name"]), each["metadata"]["name"]), default=None)
 
 

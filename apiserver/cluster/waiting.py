@@ -1,4 +1,4 @@
-"""Waits until objects are in a desired state, by a watch and without polling."""
+"""Waits for objects to reach a desired state, with list and watch instead of polling."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ from apiserver.nodes.simulated import DeviceSource
 
 log = logging.getLogger(__name__)
 
-STILL_S = 60.0
-"""How long the number of what is ready may stay the same before the rest is given up. Thousands of nodes may take minutes."""
+STALL_S = 60.0
+"""How long to wait without progress before giving up. In total, thousands of nodes may take minutes."""
 SETTLED_S = 3.0
-"""How long nothing may have been starting before the rest is given up. A pod without a node may wait for a volume."""
+"""How long no pod must be starting before the wait gives up. An unscheduled pod may be waiting for a volume."""
 
 
 async def wait_for(
@@ -44,7 +44,7 @@ async def wait_for(
     *,
     field_selector: str = "",
 ) -> list[Object]:
-    """Lists and watches until `done(objects)` is true; returns the objects of that moment, by namespace and name.
+    """Lists and watches until `done(objects)` is true. Returns those objects, sorted by namespace and name.
 
     It has no timeout of its own: use asyncio.timeout. Raises StatusError from the server.
     """
@@ -58,9 +58,9 @@ async def wait_for(
 async def follow(
     client: Client, resource: ResourceLike | str, namespace: str | None = None, *, field_selector: str = ""
 ) -> AsyncGenerator[Mapping[tuple[str, str], Object]]:
-    """Yields the objects, by namespace and name, now and after each change. It is always the same mapping.
+    """Yields the objects, keyed by namespace and name, now and after each change. It always yields the same mapping.
 
-    After a watch that breaks or expires, it lists again. Raises StatusError from the server.
+    It relists if the watch breaks or expires. Raises StatusError from the server.
     """
     while True:
         items, version = await client.list_all(resource, namespace, field_selector=field_selector)
@@ -88,22 +88,22 @@ def _key(obj: Object) -> tuple[str, str]:
 
 
 @asynccontextmanager
-async def while_growing(
-    still_s: float = STILL_S, clock: TimerClock = LoopClock()
+async def stall_timeout(
+    stall_s: float = STALL_S, clock: TimerClock = LoopClock()
 ) -> AsyncIterator[Callable[[int], None]]:
-    """Gives a function, to be called with a number that shows the progress.
+    """A timeout that progress resets. Yields a function to call with a progress counter.
 
-    Raises TimeoutError when the number has not been higher than ever before for `still_s` seconds of the clock.
+    Raises TimeoutError if the counter reaches no new maximum for `stall_s` seconds of the clock.
     """
     async with asyncio.timeout(None) as limit:
-        highest, timer = 0, clock.call_later(still_s, limit.reschedule, 0.0)
+        highest, timer = 0, clock.call_later(stall_s, limit.reschedule, 0.0)
 
         def note(number: int) -> None:
             nonlocal highest, timer
             if number > highest:
                 highest = number
                 timer.cancel()
-                timer = clock.call_later(still_s, limit.reschedule, 0.0)
+                timer = clock.call_later(stall_s, limit.reschedule, 0.0)
 
         try:
             yield note
@@ -116,14 +116,14 @@ async def wait_nodes(
     count: int,
     controllers: Iterable[str | type[Controller]],
     *,
-    still_s: float = STILL_S,
+    stall_s: float = STALL_S,
     clock: TimerClock = LoopClock(),
 ) -> None:
-    """Returns when the nodes from node-0 on are Ready and take pods. controllers: those that run in the cluster.
+    """Waits until `count` nodes from node-0 on are Ready and accept pods. `controllers` are the enabled ones.
 
-    Other nodes do not matter: those of a snapshot, for example, are not there. Raises TimeoutError as `while_growing` does.
+    Other nodes, such as those from a snapshot, are ignored. Raises TimeoutError as `stall_timeout` does.
     """
-    from apiserver.controllers import choose_controllers  # here, because it loads all controllers
+    from apiserver.controllers import choose_controllers  # lazy: it loads all controllers
 
     untaints = "node-lifecycle-controller" in choose_controllers(controllers)
 
@@ -132,7 +132,7 @@ async def wait_nodes(
     def is_usable(node: Object | None) -> bool:
         return node is not None and is_ready(node) and not (untaints and node["spec"].get("taints"))
 
-    async with while_growing(still_s, clock) as note, aclosing(follow(client, "nodes")) as changes:
+    async with stall_timeout(stall_s, clock) as note, aclosing(follow(client, "nodes")) as changes:
         async for known in changes:
             while left and is_usable(known.get(("", left[-1]))):
                 left.pop()
@@ -142,9 +142,9 @@ async def wait_nodes(
 
 
 async def wait_devices(client: Client, count: int, devices: DeviceSource) -> None:
-    """Returns when all ResourceSlices of the nodes from node-0 on exist. devices: of each node.
+    """Waits until `count` nodes from node-0 on have published the ResourceSlices for `devices`.
 
-    Raises TimeoutError as `while_growing` does.
+    Raises TimeoutError as `stall_timeout` does.
     """
     specs = [spec for index in range(count) for spec in devices.for_node(f"node-{index}", index).slices()]
     pools = {(spec["driver"], spec["pool"]["name"]) for spec in specs}
@@ -162,14 +162,14 @@ async def wait_devices(client: Client, count: int, devices: DeviceSource) -> Non
         return pools <= complete
 
     if pools:
-        async with while_growing() as note:
+        async with stall_timeout() as note:
             await wait_for(client, "resource.k8s.io/v1/resourceslices", are_published)
 
 
 async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unready]:
-    """Waits until workloads have the pods that they want, or until nothing is starting or becoming ready any more.
+    """Waits until the workloads have their desired pods, or until they stop making progress.
 
-    Returns those of the applied objects that are not ready. Jobs that run are not among them, because they may take hours.
+    Returns the applied objects that are not ready. Running Jobs are excluded, because they may take hours.
     """
     wanted: defaultdict[str, set[str]] = defaultdict(set)
     for obj in applied:
@@ -185,7 +185,7 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unre
             return not any(find_state(kind, each) for each in waited)
 
         with suppress(TimeoutError):
-            async with while_growing() as note:
+            async with stall_timeout() as note:
                 for kind in (*SCALED, "Pod"):
                     if wanted[kind]:
                         await wait_for(client, RESOURCES[kind], partial(are_ready, kind))
@@ -207,18 +207,18 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unre
     for each in done:
         each.result()  # raises its error
     unready = await find_unready(client, set().union(*wanted.values()))
-    # A cloud may need minutes for a load balancer, or there is none.
+    # A cloud provider may need minutes for a load balancer, or there may be no provider.
     return [each for each in unready if not each.obstacle.is_working and each.obstacle.state != NO_BALANCER]
 
 
 def _count_ready(workload: Object) -> int:
-    """How many pods of a workload are ready; for a pod, itself."""
+    """Returns the number of a workload's ready pods; for a pod, 0 or 1."""
     status = workload.get("status") or {}
     return int(status.get("readyReplicas") or status.get("numberReady") or is_ready(workload))
 
 
 def _are_settled(pods: Collection[Object]) -> bool:
-    """Whether no pod is starting, and there are some that never will: they have ended, or fit nowhere."""
+    """Whether no pod is starting, and some will never be ready because they have terminated or are unschedulable."""
     found = False
     for pod in reversed(pods):  # type: ignore[call-overload]  # the values of a dict; the newest is the last to start
         if not is_ready(pod):

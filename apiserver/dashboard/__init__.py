@@ -1,10 +1,12 @@
-"""The server of the page that shows a cluster. The page itself is in apiserver/dashboard/static.
+"""The web dashboard's backend. Its JavaScript frontend is in apiserver/dashboard/static.
 
-server    listens at an address that is a secret; answers: what it sends
-events    tells the page what happens: who does what, and what the picture then shows
-view_model  what the picture shows of each object
-components  the parts of Kubernetes in the picture, and through which of them a change travels
-details   everything about one object or part; actions: what people can do with it
+server      the HTTP server, at a capability URL
+handlers    its endpoints
+events      the event stream: who changed what, and how the view model changes
+view_model  the data that the dashboard shows for each object
+components  the Kubernetes components in the diagram, and the path of a change through them
+details     the detail view of an object or component
+actions     the operations that the detail view offers
 """
 
 from apiserver.dashboard.server import DashboardServer

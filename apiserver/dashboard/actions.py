@@ -1,4 +1,4 @@
-"""What people can do with an object or part, by a click on the page. Each action names the command that does the same."""
+"""The dashboard's actions on objects and components. Each action shows its equivalent command."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from apiserver.client import Client, Object, split_key
-from apiserver.dashboard.components import PARTS
+from apiserver.dashboard.components import COMPONENTS
 from apiserver.dashboard.view_model import WATCHED
 from apiserver.diagnosis.changes import ask_server
 from apiserver.diagnosis.readiness import name_of
@@ -15,13 +15,13 @@ from apiserver.errors import bad_request, ignoring
 from apiserver.objects.meta import decode_json, encode
 
 CLOCK = "clock"
-"""The key of the time, which people can move in some clusters for tests."""
+"""The key of the virtual clock, which users can advance in some test clusters."""
 VERBS = {"Kill": "kill", "Pause": "pause", "Start": "start"}
 STOPPABLE = ("scheduler", "controllers")
 
 
-class Action(NamedTuple):
-    """is_last: it cannot be undone."""
+class DashboardAction(NamedTuple):
+    """A button in the detail view. `is_last` marks an action that cannot be undone."""
 
     label: str
     command: str
@@ -30,7 +30,7 @@ class Action(NamedTuple):
 
 
 async def act(client: Client, key: str, label: str) -> str:
-    """Does what an action says, and returns its command. Raises StatusError."""
+    """Runs an action, and returns its equivalent command. Raises StatusError."""
     for action in await find_actions(client, key):
         if action.label == label:
             await action.run()
@@ -38,13 +38,13 @@ async def act(client: Client, key: str, label: str) -> str:
     raise bad_request(f"{key}: there is no action {label!r} now")
 
 
-async def find_actions(client: Client, key: str) -> list[Action]:
+async def find_actions(client: Client, key: str) -> list[DashboardAction]:
     if key == CLOCK:
-        return [Action("Clock + 1 min", "kube.advance(minutes=1)", partial(_advance, client, 60))]
+        return [DashboardAction("Clock + 1 min", "kube.advance(minutes=1)", partial(_advance, client, 60))]
     kind, _, rest = key.partition("/")
     if kind not in WATCHED:
-        is_part = kind in PARTS and kind not in STOPPABLE
-        return [] if is_part else await _find_faults(client, key)
+        is_component = kind in COMPONENTS and kind not in STOPPABLE
+        return [] if is_component else await _find_faults(client, key)
     namespace, name = split_key(rest)
     with ignoring("NotFound"):
         obj = await client.get(WATCHED[kind], name, namespace or None)
@@ -59,17 +59,19 @@ async def _advance(client: Client, seconds: int) -> None:
         raise bad_request(decode_json(response.body).obj["message"])
 
 
-async def _find_faults(client: Client, name: str) -> list[Action]:
-    """The ways to break a part of a cluster that `apiserver up` has started."""
+async def _find_faults(client: Client, name: str) -> list[DashboardAction]:
+    """Returns the fault injection actions for a component, if the cluster has a control API."""
     if not (await ask_server(client, "/kvcluster/members")).get("canChange"):
         return []
     return [
-        Action(label, f"apiserver {verb} {name}", partial(client.raw, f"/kvcluster/{name}/{verb}", method="POST"))
+        DashboardAction(
+            label, f"apiserver {verb} {name}", partial(client.raw, f"/kvcluster/{name}/{verb}", method="POST")
+        )
         for label, verb in VERBS.items()
     ]
 
 
-def _find_changes(client: Client, kind: str, obj: Object) -> Iterator[Action]:
+def _find_changes(client: Client, kind: str, obj: Object) -> Iterator[DashboardAction]:
     metadata, resource = obj["metadata"], WATCHED[kind]
     name, namespace, shown = metadata["name"], metadata.get("namespace"), name_of(obj, kind)
     patch = partial(client.patch, resource, name, namespace=namespace)
@@ -77,8 +79,12 @@ def _find_changes(client: Client, kind: str, obj: Object) -> Iterator[Action]:
         for label, replicas in (("One more", obj["spec"]["replicas"] + 1), ("One less", obj["spec"]["replicas"] - 1)):
             if replicas >= 0:
                 command = f"kubectl scale {shown} --replicas {replicas}"
-                yield Action(label, command, partial(patch, {"spec": {"replicas": replicas}}))
+                yield DashboardAction(label, command, partial(patch, {"spec": {"replicas": replicas}}))
     if kind == "Node":
         verb, value = ("uncordon", None) if obj["spec"].get("unschedulable") else ("cordon", True)
-        yield Action(verb.capitalize(), f"kubectl {verb} {name}", partial(patch, {"spec": {"unschedulable": value}}))
-    yield Action("Delete", f"kubectl delete {shown}", partial(client.delete, resource, name, namespace), is_last=True)
+        yield DashboardAction(
+            verb.capitalize(), f"kubectl {verb} {name}", partial(patch, {"spec": {"unschedulable": value}})
+        )
+    yield DashboardAction(
+        "Delete", f"kubectl delete {shown}", partial(client.delete, resource, name, namespace), is_last=True
+    )

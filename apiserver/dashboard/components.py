@@ -1,6 +1,6 @@
-"""The parts of Kubernetes in the picture, and through which of them a change travels.
+"""The Kubernetes components in the dashboard's diagram, and the path that a change takes through them.
 
-Nobody gives orders: whoever acts writes to the API server, which writes to the store, and tells those who watch it.
+Components never call each other. They write to the API server, which writes to the store and notifies its watchers.
 
     scheduler ─► API server ─► store ─► the pod ─► the kubelet of its node
 """
@@ -11,38 +11,38 @@ from apiserver.diagnosis.activity import Activity
 from apiserver.diagnosis.authors import API_SERVER
 from apiserver.diagnosis.changes import ObjectChange
 
-PARTS = {
-    "client": ("You", "People and programs, such as kubectl, tell the API server what they want to have."),
-    "server": ("API server", "It checks and stores what the others write, and tells everybody who watches."),
+COMPONENTS = {
+    "client": ("You", "Users and clients, such as kubectl, declare the desired state to the API server."),
+    "server": ("API server", "It validates and stores all writes, and notifies the watchers."),
     "store": (
         "Store",
-        "It keeps all objects. Only the API server uses it. The leader writes once a quorum of the members agrees.",
+        "It keeps all objects. Only the API server uses it. A write is committed once a quorum of members has it.",
     ),
     "scheduler": ("Scheduler", "It chooses a node for each new pod."),
-    "controllers": ("Controllers", "Each compares one kind of object with what is there, and takes the next step."),
+    "controllers": ("Controllers", "Each reconciles the actual state of one kind of object with its desired state."),
     "cloud-controllers": (
         "Cloud controllers",
-        "They order load balancers and routes from the cloud, and remove nodes that are gone.",
+        "They provision load balancers and routes from the cloud, and remove nodes that are gone.",
     ),
     "cloud": ("Cloud", "It owns the machines, their network and the load balancers."),
-    "kubelet": ("kubelet", "It starts the pods of its node, and reports how they are."),
-    "proxy": ("kube-proxy", "It leads connections to a Service to one of its pods."),
-    "runtime": ("Runtime", "The container runtime starts and ends the containers, as its kubelet tells it."),
+    "kubelet": ("kubelet", "It starts the pods of its node, and reports their status."),
+    "proxy": ("kube-proxy", "It routes connections for a Service to one of its pods."),
+    "runtime": ("Runtime", "The container runtime starts and stops the containers, as its kubelet tells it."),
 }
-"""The title of each part, and what it does. The last three are on each node; the others are called the control plane."""
+"""The title and description of each component. The last three run on each node; the others form the control plane."""
 
 Path = list[str]
-"""Names of parts, one after the other. Those of a node are named "kubelet/node-1"; "proxy/*" are those of all nodes."""
+"""A sequence of component names. Node components are named like "kubelet/node-1"; "proxy/*" means all nodes."""
 
 
 def find_path(activity: Activity, change: ObjectChange) -> Path:
-    """A Service reaches the kube-proxies, and a pod its kubelet when it gets a node or has to end."""
+    """Returns a change's path. Services reach kube-proxy; pods reach their kubelet when bound or terminated."""
     obj = change.object
     node = obj["metadata"]["name"] if change.kind == "Node" else (obj.get("spec") or {}).get("nodeName", "")
     path = [*_find_author(activity.actor, change.kind, node), "server", "store"]
     if change.kind in ("Service", "EndpointSlice"):
         return [*path, "server", "proxy/*"]
-    if activity.verb in ("binds", "ends") and node:
+    if activity.verb in ("binds", "terminates") and node:
         return [*path, "server", f"kubelet/{node}", f"runtime/{node}"]
     return path
 

@@ -1,10 +1,10 @@
-"""Everything about one object or part of the cluster.
+"""The dashboard's detail view of one object or component.
 
-{title, text                            what it is; of a part, what it does
- facts: [[name, text]]                  of an object: its row in `kubectl get -o wide`, and what stands in its way
- sections: {name: [[cell]] or text}     a cell is a text, or {key, text} of another object
- hasLog                                 a pod has a log, which is read on its own
- actions: [{label, command, isLast}]}   what people can do with it (actions.py)
+{title, text                            its name; for a component, also its description
+ facts: [[name, value]]                 an object's row in `kubectl get -o wide`, and why it is not ready
+ sections: {name: [[cell]] or string}   a cell is a string, or a link {key, text} to another object
+ hasLog                                 true for a pod; the log is streamed separately
+ actions: [{label, command, isLast}]}   the available actions (actions.py)
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 from apiserver.client import Client, Object, key_of, resource_name, split_key
 from apiserver.dashboard.actions import find_actions
-from apiserver.dashboard.components import PARTS
+from apiserver.dashboard.components import COMPONENTS
 from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
 from apiserver.diagnosis.history import ask_history
 from apiserver.diagnosis.known_objects import time_of_event
@@ -27,15 +27,15 @@ from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
 from apiserver.objects.placement import is_endpoint_ready
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")
-"""Columns that say nothing new here."""
+"""Columns that add no information here."""
 EMPTY = ("", "<none>", "<unset>", "<unknown>")
 
 
 async def describe(client: Client, key: str) -> dict[str, Any]:
-    """key: such as "Pod/default/web-0", or the name of a part. Raises StatusError."""
+    """Returns the details for a key such as "Pod/default/web-0", or for a component's name. Raises StatusError."""
     kind, _, rest = key.partition("/")
     if kind not in WATCHED:
-        title, text = PARTS.get(kind, (key, "It is a member of the store."))
+        title, text = COMPONENTS.get(kind, (key, "It is a member of the store."))
         shown = {"title": f"{title} of {rest}" if rest else title, "text": text, "facts": [], "sections": {}}
     else:
         shown = await _describe_object(client, kind, rest)
@@ -103,7 +103,7 @@ def _describe_endpoint(endpoint: Object) -> str:
 
 
 async def _read_pods(client: Client, node: str) -> list[list[Any]]:
-    """Those of a node. In the picture of a large cluster, they have no places of their own."""
+    """Returns the pods on a node. The diagram of a large cluster does not show individual pods."""
     pods, _ = await client.list_all("pods", field_selector=f"spec.nodeName={node}")
     return [[{"key": f"Pod/{key_of(pod)}", "text": pod["metadata"]["name"]}, pod_status(pod)] for pod in pods]
 

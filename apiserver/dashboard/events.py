@@ -1,18 +1,18 @@
-"""Tells the page what happens in a cluster, as JSON objects. Each has some of these fields:
+"""The dashboard's event stream. Each message is a JSON object with some of these fields:
 
-    objects   what the picture shows at the beginning, by key; what the page knew before is over
-    changes   what has happened since then, the oldest first:
+    objects   the initial view model, by key; it replaces the client's previous state
+    changes   the changes since then, oldest first:
                 time       seconds since the epoch
-                objects    what is new in the picture, by key; null: no longer there
+                objects    the updated view model items, by key; null for a removed item
                 actor, verb, object, detail, key, path
-                           the line about it (activity.py), the key of its object, and the way of the change through the picture
-                           (components.py); missing if there is nothing to tell
-    unready   what stands in the way of objects: [{key, text}]
-    rejected   the kinds that this user may not see
-    store     the answer of GET /kvcluster/members (control.py); {} if the cluster is another one
-    isSilent  whether the API server does not answer
+                           the activity line (activity.py), the key of its object, and the change's path through
+                           the components (components.py); absent for uninteresting changes
+    unready   why objects are not ready: [{key, text}]
+    rejected  the kinds that this user may not read
+    store     the response of GET /kvcluster/members (control.py); {} for other clusters
+    isSilent  whether the API server is unresponsive
 
-There is one at least every BEAT_S seconds, so that the page notices when nobody tells it any more.
+A message is sent at least every HEARTBEAT_S seconds, so that the browser can detect a dead connection.
 """
 
 from __future__ import annotations
@@ -25,36 +25,36 @@ from typing import Any
 
 from apiserver.client import Client, is_mirror, key_of
 from apiserver.dashboard.components import find_path
-from apiserver.dashboard.view_model import WATCHED, Scene, service_of
+from apiserver.dashboard.view_model import WATCHED, ViewModel, service_of
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
-from apiserver.diagnosis.progress import Progress
+from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.errors import ServerUnreachableError, StatusError
 
-BEAT_S = 1.0
-ANSWER_S = 2.0
-"""After this time without an answer, the API server is called silent."""
-PAUSES = 10
-"""Looking for reasons takes at most one part in so many of the time."""
+HEARTBEAT_S = 1.0
+RESPONSE_TIMEOUT_S = 2.0
+"""After this time without a response, the API server counts as unresponsive."""
+IDLE_FACTOR = 10
+"""Diagnosing unready objects may take at most 1/IDLE_FACTOR of the time."""
 MAX_UNREADY = 20
 
 Message = dict[str, Any]
 
 
-async def tell_story(client: Client, namespace: str | None = None) -> AsyncGenerator[Message, None]:
-    """namespace: None for all. Raises StatusError if the user may see nothing."""
+async def stream_events(client: Client, namespace: str | None = None) -> AsyncGenerator[Message, None]:
+    """Yields the messages for a namespace, or for all if it is None. Raises StatusError if nothing is readable."""
     async with AsyncExitStack() as stack:
         reading = asyncio.ensure_future(stack.enter_async_context(Changes(client, WATCHED, namespace)))
         try:
-            while not (await asyncio.wait({reading}, timeout=BEAT_S))[0]:
-                yield {}  # a large cluster takes longer
+            while not (await asyncio.wait({reading}, timeout=HEARTBEAT_S))[0]:
+                yield {}  # a heartbeat while a large cluster loads
         finally:
             reading.cancel()
             await asyncio.wait({reading})
         changes = reading.result()
-        scene = Scene(changes.present, changes.past)
-        first = {"objects": dict(scene.items), "rejected": [*changes.rejected]}
-        yield {**first, "changes": _tell(scene, changes.past)}
+        model = ViewModel(changes.present, changes.past)
+        first = {"objects": dict(model.items), "rejected": [*changes.rejected]}
+        yield {**first, "changes": _apply_changes(model, changes.past)}
         batches = aiter(changes)
         batch = asyncio.ensure_future(anext(batches))
         next_beat_s = next_look_s = 0.0
@@ -64,28 +64,28 @@ async def tell_story(client: Client, namespace: str | None = None) -> AsyncGener
                 message: Message = {}
                 await asyncio.wait({batch}, timeout=max(next_beat_s - time.monotonic(), 0.0))
                 if batch.done():
-                    message["changes"] = _tell(scene, batch.result())
+                    message["changes"] = _apply_changes(model, batch.result())
                     batch = asyncio.ensure_future(anext(batches))
                     has_changed = True
                 began_s = time.monotonic()
                 if began_s >= next_beat_s:
-                    message |= await _look_at_store(client)
-                    next_beat_s = time.monotonic() + BEAT_S
+                    message |= await _poll_store(client)
+                    next_beat_s = time.monotonic() + HEARTBEAT_S
                 if has_changed and began_s >= next_look_s:
-                    message["unready"] = _find_unready(scene)
+                    message["unready"] = _find_unready(model)
                     has_changed = False
-                    next_look_s = began_s + max(BEAT_S, PAUSES * (time.monotonic() - began_s))
+                    next_look_s = began_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - began_s))
                 if message not in ({}, {"changes": []}):
                     yield message
         finally:
             batch.cancel()
 
 
-def _tell(scene: Scene, changes: Iterable[ObjectChange]) -> list[Message]:
-    """Goes these changes on. Leaves out those of which nobody can see anything."""
+def _apply_changes(model: ViewModel, changes: Iterable[ObjectChange]) -> list[Message]:
+    """Applies changes to the view model, and returns messages for those with a visible effect."""
     found: list[Message] = []
     for change in changes:
-        objects = scene.apply(change)
+        objects = model.apply(change)
         line = {} if change.kind == "Event" or is_mirror(change.object) else _describe(change)
         if objects or line:
             found.append({"time": change.time_s, "objects": objects, **line})
@@ -101,9 +101,9 @@ def _describe(change: ObjectChange) -> Message:
     return {**activity._asdict(), "actor": activity.who, "key": key, "path": find_path(activity, change)}
 
 
-async def _look_at_store(client: Client) -> Message:
+async def _poll_store(client: Client) -> Message:
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
             return {"store": await client.raw("/kvcluster/members"), "isSilent": False}
     except StatusError as error:
         return {"store": {}, "isSilent": error.code >= 500}
@@ -111,9 +111,9 @@ async def _look_at_store(client: Client) -> Message:
         return {"isSilent": True}
 
 
-def _find_unready(scene: Scene) -> list[Message]:
-    """Those of which something is wrong."""
-    unready = Progress({kind: objects.values() for kind, objects in scene.objects.items()}).find_unready()
+def _find_unready(model: ViewModel) -> list[Message]:
+    """Returns the objects that are not ready because of a problem."""
+    unready = ReadinessExplainer({kind: objects.values() for kind, objects in model.objects.items()}).find_unready()
     return [
         {"key": f"{each.kind}/{key_of(each.object)}", "text": str(each)}
         for each in unready

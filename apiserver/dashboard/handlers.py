@@ -1,10 +1,10 @@
-"""Answers the questions of the page that shows a cluster.
+"""The dashboard's HTTP handlers.
 
-GET  …/                   the page, and its files
-GET  …/story              what happens, as lines of JSON, until the page is closed (events.py)
-GET  …/details?key=KEY    everything about an object or part (details.py)
-GET  …/log?key=KEY        the log of a pod, as long as it runs
-POST …/act                {"key": KEY, "label": LABEL}: does what the details have offered
+GET  …/                   index.html and the other static files
+GET  …/events             the event stream, as JSON lines, until the client disconnects (events.py)
+GET  …/details?key=KEY    the detail view of an object or component (details.py)
+GET  …/log?key=KEY        follows the log of a pod
+POST …/act                {"key": KEY, "label": LABEL}: runs an action from the detail view
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from mimetypes import guess_type
 from aiohttp import web
 
 from apiserver.client import Client, split_key
-from apiserver.cluster.secret_address import SecretAddress
 from apiserver.dashboard.actions import act
 from apiserver.dashboard.details import describe
-from apiserver.dashboard.events import tell_story
+from apiserver.dashboard.events import stream_events
 from apiserver.errors import ServerUnreachableError, StatusError, no_such_resource
 from apiserver.objects.meta import decode_json, encode
+from apiserver.protocols.capability_url import CapabilityUrl
 
 LOG_LINES = 500
 HEADERS = {
@@ -34,10 +34,10 @@ HEADERS = {
 }
 
 
-class Answers:
-    """Parameters: see DashboardServer."""
+class DashboardHandler:
+    """Routes the dashboard's requests. `client` and `namespace` are those of DashboardServer."""
 
-    def __init__(self, client: Client, namespace: str | None, address: SecretAddress) -> None:
+    def __init__(self, client: Client, namespace: str | None, address: CapabilityUrl) -> None:
         self._client = client
         self._namespace = namespace
         self._address = address
@@ -47,28 +47,28 @@ class Answers:
             path = self._address.open(request.path, request.url.host, request.remote)
             key = request.query.get("key", "")
             match request.method, path:
-                case "GET", ["story"]:
-                    return await _stream(request, self._tell())
+                case "GET", ["events"]:
+                    return await _stream(request, self._encode_events())
                 case "GET", ["log"]:
                     return await _stream(request, self._read_log(key))
                 case "GET", ["details"]:
-                    return _answer(await describe(self._client, key))
-                case "POST", ["act"] if request.content_type == "application/json":  # which other sites cannot send
-                    asked = decode_json(await request.read()).obj
-                    return _answer(await act(self._client, str(asked.get("key")), str(asked.get("label"))))
+                    return _json_response(await describe(self._client, key))
+                case "POST", ["act"] if request.content_type == "application/json":  # against CSRF
+                    body = decode_json(await request.read()).obj
+                    return _json_response(await act(self._client, str(body.get("key")), str(body.get("label"))))
                 case "GET", []:
                     return web.Response(status=308, headers={"Location": f"{request.path}/"})
                 case "GET", _:
                     return _read_file(path)
             raise no_such_resource()
         except StatusError as error:
-            return _answer({"message": error.message}, error.code)
+            return _json_response({"message": error.message}, error.code)
         except ServerUnreachableError as error:
-            return _answer({"message": str(error)}, 502)
+            return _json_response({"message": str(error)}, 502)
 
-    async def _tell(self) -> AsyncGenerator[bytes, None]:
-        async with aclosing(tell_story(self._client, self._namespace)) as story:
-            async for message in story:
+    async def _encode_events(self) -> AsyncGenerator[bytes, None]:
+        async with aclosing(stream_events(self._client, self._namespace)) as events:
+            async for message in events:
                 yield encode(message)
 
     async def _read_log(self, key: str) -> AsyncGenerator[bytes, None]:
@@ -82,7 +82,7 @@ class Answers:
 
 
 async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes, None]) -> web.StreamResponse:
-    """Sends lines until they or the client end. An error before the first line becomes the answer."""
+    """Streams lines until they end or the client disconnects. An error before the first line becomes the response."""
     response = web.StreamResponse(headers={**HEADERS, "Content-Type": "text/plain; charset=utf-8"})
     async with aclosing(lines):
         first = await anext(lines, None)
@@ -94,17 +94,17 @@ async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes, None]) 
     return response
 
 
-def _answer(result: object, status: int = 200) -> web.Response:
+def _json_response(result: object, status: int = 200) -> web.Response:
     return web.Response(status=status, headers=HEADERS, body=encode(result), content_type="application/json")
 
 
 def _read_file(path: list[str]) -> web.Response:
     name = "/".join(path) or "index.html"
     found = files("apiserver.dashboard").joinpath("static")
-    for part in name.split("/"):
-        if part in ("", ".", ".."):
+    for segment in name.split("/"):
+        if segment in ("", ".", ".."):
             raise no_such_resource()
-        found = found.joinpath(part)
+        found = found.joinpath(segment)
     if not found.is_file():
         raise no_such_resource()
     media = guess_type(name)[0] or "text/plain"

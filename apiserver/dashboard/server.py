@@ -1,4 +1,4 @@
-"""Serves the page that shows a cluster, to the people at this machine: docs/decisions/0034-the-page-has-its-own-server.md."""
+"""The dashboard's HTTP server, on localhost. See docs/decisions/0034-the-page-has-its-own-server.md."""
 
 from __future__ import annotations
 
@@ -6,22 +6,27 @@ import asyncio
 from typing import Any
 
 from apiserver.client import Client
-from apiserver.cluster.secret_address import HOST, SecretAddress
+from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
 
 
 class DashboardServer:
-    """Runs between `start` and `stop`; `async with` calls both. url: of the page; empty before `start`.
+    """Serves the dashboard between `start` and `stop`; `async with` calls both.
 
-    client: its permissions are those of the page. namespace: the only one whose objects are shown; None for all.
+    Args:
+        client: The dashboard has this client's permissions.
+        namespace: The only namespace to show; None means all.
+
+    Attributes:
+        url: The dashboard's capability URL; empty before `start`.
     """
 
     def __init__(self, client: Client, namespace: str | None = None) -> None:
         self._client = client
         self._namespace = namespace
-        self._address = SecretAddress("that `apiserver up` or `apiserver page` has printed")
+        self._address = CapabilityUrl("that `apiserver up` or `apiserver dashboard` has printed")
         self._listener: asyncio.Server | None = None
         self._web: Any = None  # aiohttp.web.Server
         self.url = ""
@@ -31,7 +36,7 @@ class DashboardServer:
         self.url = f"{self._address.url(self._listener.sockets[0].getsockname()[1])}/"
 
     async def stop(self) -> None:
-        """Safe to call twice."""
+        """Stops the server. Idempotent."""
         if self._listener is not None:
             self._listener.close()
         if self._web is not None:
@@ -45,13 +50,15 @@ class DashboardServer:
         await self.stop()
 
     def _connect(self) -> asyncio.BaseProtocol:
-        """The protocol object of a new connection. aiohttp is loaded then, because that takes longer than starting a cluster."""
+        """Returns the protocol for a new connection. Imports aiohttp lazily, as that takes longer than a cluster's
+        start.
+        """
         if self._web is None:
             from aiohttp import web
 
-            from apiserver.dashboard.handlers import Answers
+            from apiserver.dashboard.handlers import DashboardHandler
 
-            answers = Answers(self._client, self._namespace, self._address)
-            self._web = web.Server(answers.handle, access_log=None, handler_cancellation=True)
+            handler = DashboardHandler(self._client, self._namespace, self._address)
+            self._web = web.Server(handler.handle, access_log=None, handler_cancellation=True)
         protocol: asyncio.BaseProtocol = self._web()
         return protocol

@@ -1,4 +1,4 @@
-"""What the picture shows of each object. States are those in the columns of `kubectl get`."""
+"""The dashboard's view model: the data shown for each object. States match the columns of `kubectl get`."""
 
 from __future__ import annotations
 
@@ -28,28 +28,28 @@ WATCHED = {
     "EndpointSlice": "discovery.k8s.io/v1/endpointslices",
     "ResourceClaim": "resource.k8s.io/v1/resourceclaims",
 }
-"""What the page follows, by kind."""
+"""The resources that the dashboard watches, by kind."""
 ZONE = "topology.kubernetes.io/zone"
 REVISION = "deployment.kubernetes.io/revision"
 MAX_LISTED = 100
 HASH = "controller-revision-hash"
 
 Item = Mapping[str, Any]
-"""What the picture shows of an object. It depends on the kind; see the functions below."""
+"""The view model of one object. Its fields depend on the kind; see the `_draw_*` functions."""
 
 
 def read_columns(kind: str, obj: Object, now_s: float = 0.0) -> dict[str, Any]:
-    """The cells of the object's row in `kubectl get -o wide`, by the names of their columns. now_s: for ages."""
+    """Returns the object's row in `kubectl get -o wide`, by column name. Ages are relative to `now_s`."""
     resource = catalog.find(*resource_name(WATCHED[kind]))
     assert resource is not None
     return {column.name: cell for column, cell in zip(resource.columns, resource.row(obj, now_s), strict=True)}
 
 
-class Scene:
-    """The objects of a cluster at one moment, as the picture shows them. items: by key, such as "Pod/default/web-0"."""
+class ViewModel:
+    """The view model of a cluster at one moment. `items` has keys such as "Pod/default/web-0"."""
 
     def __init__(self, present: Mapping[str, Objects], past: Iterable[ObjectChange] = ()) -> None:
-        """present: the objects by kind. past: changes that led to them; the scene begins before these."""
+        """Starts from the `present` objects, by kind, rewound to before the `past` changes."""
         self.objects = {kind: {key_of(obj): obj for obj in objects} for kind, objects in present.items()}
         for change in reversed(list(past)):
             self._set(change.kind, key_of(change.object), change.old)
@@ -64,7 +64,7 @@ class Scene:
         self.items = {key: item for key, item in found if item}
 
     def apply(self, change: ObjectChange) -> dict[str, Item | None]:
-        """Goes one change on. Returns what is new in the picture, by key; None for what is no longer there."""
+        """Applies one change. Returns the updated items by key, with None for a removed item."""
         kind, key = change.kind, key_of(change.object)
         self._set(kind, key, change.new)
         if kind == "EndpointSlice":
@@ -91,7 +91,7 @@ class Scene:
             self.objects[kind][key] = obj
 
     def _draw(self, kind: str, obj: Object) -> Item | None:
-        """None for what has no place in the picture."""
+        """Returns None for an object that the dashboard does not show."""
         if kind == "Node":
             return _draw_node(obj)
         if kind == "Pod":
@@ -101,7 +101,7 @@ class Scene:
         return _draw_workload(kind, obj) if kind in WORKLOADS and controller_of(obj) is None else None
 
     def _draw_pod(self, pod: Object) -> Item:
-        """workload: the key of the object that people have created. version: of its template."""
+        """`workload` is the key of the pod's top-level owner, and `version` identifies its pod template."""
         metadata, spec, owner = pod["metadata"], pod["spec"], controller_of(pod)
         version = (metadata.get("labels") or {}).get(HASH, "")
         if owner is not None and owner["kind"] == "ReplicaSet":
@@ -127,7 +127,7 @@ class Scene:
         }
 
     def _draw_service(self, service: Object) -> Item:
-        """count: how many of the pods behind it answer. pods: the keys of these, if there are few."""
+        """`count` gives the ready and total endpoints. `pods` has the keys of the ready pods, if there are few."""
         endpoints = [
             endpoint
             for slice in self._slices[key_of(service)].values()
@@ -144,7 +144,7 @@ class Scene:
 
 
 def _draw_node(node: Object) -> Item:
-    """cpu, memory: what pods can request, in thousandths of a core and in bytes."""
+    """`cpu` and `memory` are the allocatable resources, in millicores and bytes."""
     allocatable = count_resources((node.get("status") or {}).get("allocatable"))
     return {
         "name": node["metadata"]["name"],
@@ -156,7 +156,7 @@ def _draw_node(node: Object) -> Item:
 
 
 def _draw_workload(kind: str, obj: Object) -> Item:
-    """count: as in the column READY or COMPLETIONS. version: of the template that new pods have."""
+    """`count` is the column READY or COMPLETIONS, and `version` identifies the current pod template."""
     columns = read_columns(kind, obj)
     ready = columns.get("Ready", columns.get("Completions", columns.get("Schedule")))
     return {
@@ -168,7 +168,7 @@ def _draw_workload(kind: str, obj: Object) -> Item:
 
 
 def _revision_of(obj: Object) -> str:
-    """The number of a Deployment's template, which its ReplicaSets have, too."""
+    """Returns the revision annotation of a Deployment or ReplicaSet."""
     return str((obj["metadata"].get("annotations") or {}).get(REVISION, ""))
 
 
@@ -178,7 +178,7 @@ def service_of(endpoint_slice: Object) -> str:
 
 
 def find_devices(pod: Object) -> list[str]:
-    """The devices of its claims, such as ["gpu-0", "gpu-1 (Unhealthy)"]."""
+    """Returns the devices of a pod's ResourceClaims, such as ["gpu-0", "gpu-1 (Unhealthy)"]."""
     return [
         device["resourceID"].rpartition("/")[2]
         + (f" ({device['health']})" if device.get("health") != "Healthy" else "")

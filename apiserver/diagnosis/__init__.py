@@ -1,12 +1,13 @@
-"""What happens in a cluster, who does it, and why something is not ready. Works with every API server.
+"""Cluster diagnostics: who changed what, and why an object is not ready. Works with any Kubernetes API server.
 
-progress        how far an object is, and what stands in its way
-readiness       the states of pods and workloads, in kubectl's words
+progress        explains why an object is not ready, by following its dependencies
+readiness       the states of pods and workloads, in kubectl's terms
+conditions      reads status conditions as `kubectl wait` does
 dependents      objects whose target is missing, such as a Service without pods
-known_objects   finds objects that were read together
-changes         the changes of objects, from watches that may begin in the past
-activity        a sentence for each change
-authors         who has made a change
-history         all changes of an object, from the store
-differences     what has changed in an object, line by line
+known_objects   an index over a set of listed objects
+changes         a stream of object changes, including the recent past
+activity        a one-line description of each change
+authors         attributes a change to a client
+history         the change history of an object, from the store
+differences     a field-by-field diff of two versions of an object
 """

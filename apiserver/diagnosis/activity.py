@@ -1,12 +1,12 @@
-"""Says who does what, from two versions of an object, for `apiserver watch` and the page.
+"""Describes a change to an object in one line, for `apiserver watch` and the dashboard.
 
     kube-scheduler          binds     pod/web-7957          to node-1
     ReplicaSet controller   creates   pod/web-7957
     kubelet node-1          reports   pod/web-7957          Running
     kubectl                 changes   deployment/web        spec.replicas: 1 → 3
 
-In a cluster of our own, the API server tells who has made a change (changes.py). Elsewhere metadata.managedFields names the
-author of each field, but bindings and deletions leave no author, and neither do fields that were removed.
+Our API server reports the author of each change (changes.py). On other clusters, metadata.managedFields names the
+manager of each field, but bindings, deletions and removed fields have no author there.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from apiserver.objects.placement import is_endpoint_ready
 
 NODE_CONTROLLER = "Node controller"
 SERVER_FIELDS = ("apiVersion", "kind", "metadata", "status")
-"""All others are what people have asked for: usually spec, but data in a ConfigMap."""
+"""All other fields are the desired state: usually spec, but data in a ConfigMap."""
 
 
 class Activity(NamedTuple):
-    """actor: "" if it is not known. object: in the form of kubectl, such as "pod/web-0" or "pod/web-0 -n shop"."""
+    """One line of activity. `actor` is "" if unknown. `object` is in kubectl's form, such as "pod/web-0 -n shop"."""
 
     actor: str
     verb: str
@@ -37,15 +37,15 @@ class Activity(NamedTuple):
 
     @property
     def who(self) -> str:
-        """The actor, also if it is not known."""
-        return self.actor or "Somebody"
+        """The actor, or a placeholder if it is unknown."""
+        return self.actor or "unknown client"
 
     def __str__(self) -> str:
         return " ".join(filter(None, (self.who, *self[1:])))
 
 
 def describe_change(change: ObjectChange) -> Activity | None:
-    """Returns None for a change that tells nobody anything."""
+    """Returns None for an uninteresting change."""
     kind = change.kind
     old = change.old
     new = change.new
@@ -57,7 +57,7 @@ def describe_change(change: ObjectChange) -> Activity | None:
         detail = f"{new.get('reason')}: {new.get('message')}" if kind == "Event" else ""
         return Activity(author or _author_of(kind, new, "spec"), "creates", name, detail)
     if "deletionTimestamp" in new["metadata"] and "deletionTimestamp" not in old["metadata"]:
-        return Activity(author, "ends", name)
+        return Activity(author, "terminates", name)
     found = _FINDERS.get(kind, _find_nothing)(old, new)
     if found is None and kind != "EndpointSlice":
         found = _describe_fields(kind, old, new)
@@ -81,7 +81,7 @@ def _describe_pod(old: Object, new: Object) -> Activity | None:
     if is_ready(old) != is_ready(new):
         author = _author_of("Pod", new, "status.conditions")
         if author and not author.startswith("kubelet"):
-            author = NODE_CONTROLLER  # it reports for kubelets that are silent
+            author = NODE_CONTROLLER  # it updates the pods of unresponsive kubelets
         return Activity(author, "reports", "", "ready" if is_ready(new) else "not ready")
     return None
 
@@ -93,13 +93,13 @@ def _exit_code(pod: Object) -> str:
 
 
 def _describe_backends(old: Object, new: Object) -> Activity | None:
-    """Which pods stand behind a Service."""
+    """Describes a change in the number of a Service's ready endpoints."""
     counts = [sum(map(is_endpoint_ready, slice.get("endpoints") or ())) for slice in (old, new)]
     service = (new["metadata"].get("labels") or {}).get(SERVICE_NAME)
     if counts[0] == counts[1] or not service:
         return None
     name = name_of({"metadata": {**new["metadata"], "name": service}}, "Service")
-    return Activity("EndpointSlice controller", "leads", name, f"to {_count(counts[1], 'pod')}")
+    return Activity("EndpointSlice controller", "routes", name, f"to {_count(counts[1], 'pod')}")
 
 
 def _describe_balancer(old: Object, new: Object) -> Activity | None:
@@ -114,7 +114,7 @@ def _describe_balancer(old: Object, new: Object) -> Activity | None:
     return Activity(author, "opens" if are else "closes", "", f"at {', '.join(are or were)}")
 
 
-def _describe_claim(old: Object, new: Object) -> Activity | None:
+def _describe_resource_claim(old: Object, new: Object) -> Activity | None:
     were, are = _devices(old), _devices(new)
     if were == are:
         return None
@@ -134,10 +134,10 @@ _FINDERS = {
     "Pod": _describe_pod,
     "EndpointSlice": _describe_backends,
     "Service": _describe_balancer,
-    "ResourceClaim": _describe_claim,
+    "ResourceClaim": _describe_resource_claim,
     "Node": _describe_node,
 }
-"""What is special about a kind. The object of the activity is "" if it is the one that has changed."""
+"""Kind-specific descriptions. The activity's `object` is "" if it is the changed object itself."""
 
 
 def _describe_fields(kind: str, old: Object, new: Object) -> Activity | None:
@@ -159,12 +159,12 @@ def _count(number: int, what: str) -> str:
 
 
 def _devices(claim: Object) -> list[str]:
-    """The devices that a ResourceClaim has got, such as "node-0/gpu-1"."""
+    """Returns the devices allocated to a ResourceClaim, such as "node-0/gpu-1"."""
     results = find_field(claim, "status.allocation.devices.results") or ()
     return [f"{device['pool']}/{device['device']}" for device in results]
 
 
 def _author_of(kind: str, obj: Object, path: str) -> str:
-    """Who wrote a field, as the object tells; "" if it does not."""
+    """Returns the author of a field according to managedFields; "" if unknown."""
     manager = find_author(obj, path).get("manager", "")
     return name_author(manager, kind, obj) if manager else ""

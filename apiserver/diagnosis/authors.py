@@ -1,14 +1,14 @@
-"""Names those who change objects. These are the authors:
+"""Attributes changes to their authors, and names those authors.
 
     kube-apiserver · kube-scheduler · cloud-controller-manager · kube-proxy · etcd client
     kubelet node-1
     ReplicaSet controller, and so on: each controller of kube-controller-manager
-    kubectl, and every other program, by its field manager or its user agent; with access control also the person or the
+    kubectl and every other client, by its field manager or user agent; with access control also the user or the
     service account: kubectl (ada), backup (shop/backup)
 
-This server remembers who sent the newest writes (server/registry/writers.py), and tells administrators (records.py). Others
-only have metadata.managedFields: the last author of each field, with the time in seconds. These do not tell who has deleted an
-object or removed a field.
+Our API server records the authors of recent writes (server/registry/writers.py), and serves them to administrators
+(records.py). Other servers only have metadata.managedFields: the last manager of each field, with a time in whole
+seconds. That does not show who deleted an object or removed a field.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from apiserver.client import Object, controller_of
 
 API_SERVER, ETCD_CLIENT = "kube-apiserver", "etcd client"
 CONTROLLERS = "kube-controller-manager"
-UNNAMED = "unnamed program"
+UNNAMED = "unnamed client"
 """A client that sends no User-Agent."""
 CONTROLLER_NAMES = {
     "node-lifecycle-controller": "Node controller",
@@ -30,30 +30,30 @@ CONTROLLER_NAMES = {
     "horizontal-pod-autoscaler-controller": "HorizontalPodAutoscaler controller",
     "root-ca-certificate-publisher-controller": "Root CA controller",
 }
-"""Those whose names do not follow from the flag --controllers."""
+"""The controllers whose display names cannot be derived from their names in --controllers."""
 ADMIN = "kubernetes-admin"
-"""The user in the kubeconfig of a new cluster, whoever that is."""
+"""The user in the kubeconfig of a new cluster. It identifies no particular person."""
 _ACCOUNT = "system:serviceaccount:"
 
 
-def name_author(program: str, kind: str, obj: Object, *, user: str = "", user_agent: str = "") -> str:
-    """program: the field manager; "" if the client has named none. kind, obj: what it has written."""
-    program = program or user_agent.partition("/")[0]
-    if not program:
+def name_author(manager: str, kind: str, obj: Object, *, user: str = "", user_agent: str = "") -> str:
+    """Returns the display name for the writer of `obj`. `manager` is its field manager, or "" if it named none."""
+    manager = manager or user_agent.partition("/")[0]
+    if not manager:
         return UNNAMED if user else API_SERVER
-    if program == "kubelet":
-        return f"{program} {_node_of(kind, obj)}".rstrip()
-    if program == CONTROLLERS:
+    if manager == "kubelet":
+        return f"{manager} {_node_of(kind, obj)}".rstrip()
+    if manager == CONTROLLERS:
         return _name_controller(user_agent) or _guess_controller(kind, obj)
-    if program.startswith("kubectl-"):  # such as kubectl-create
-        program = "kubectl"
+    if manager.startswith("kubectl-"):  # such as kubectl-create
+        manager = "kubectl"
     if user.startswith(_ACCOUNT):
-        return f"{program} ({user.removeprefix(_ACCOUNT).replace(':', '/')})"
-    return program if not user or user == ADMIN or user.startswith("system:") else f"{program} ({user})"
+        return f"{manager} ({user.removeprefix(_ACCOUNT).replace(':', '/')})"
+    return manager if not user or user == ADMIN or user.startswith("system:") else f"{manager} ({user})"
 
 
 def _node_of(kind: str, obj: Object) -> str:
-    """The node whose kubelet has written an object; "" if the object does not tell."""
+    """Returns the node whose kubelet wrote an object; "" if unknown."""
     if kind in ("Node", "CSINode", "Lease"):
         return str(obj["metadata"]["name"])
     return str((obj.get("spec") or {}).get("nodeName") or (obj.get("source") or {}).get("host") or "")
@@ -61,8 +61,8 @@ def _node_of(kind: str, obj: Object) -> str:
 
 @cache
 def _name_controller(user_agent: str) -> str:
-    """Its name is at the end of the user agent: kube-controller-manager/…/replicaset-controller. "" if there is none."""
-    from apiserver.objects.kinds import catalog  # here, because it loads every kind
+    """Returns the controller that a user agent such as kube-controller-manager/…/replicaset-controller names, or ""."""
+    from apiserver.objects.kinds import catalog  # lazy: it loads every kind
 
     name = user_agent.rpartition("/")[2].rpartition(":")[2]
     if not name.endswith("-controller"):
@@ -73,30 +73,32 @@ def _name_controller(user_agent: str) -> str:
 
 
 def _guess_controller(kind: str, obj: Object) -> str:
-    """There is a controller for each kind except pods: the one that owns the object, or the object's own."""
+    """Guesses the controller from the kind of the object's owner, or else from its own kind. Pods have no controller."""
     owner = controller_of(obj)
     return f"{owner['kind'] if owner and owner['kind'] != 'Pod' else kind} controller"
 
 
 def find_author(obj: Object, path: str) -> Mapping[str, Any]:
-    """The entry of the field manager that wrote a field, such as "spec.replicas": of those that own the longest part of its path,
-    the newest. path "": the newest of all. Returns {} if there is none.
+    """Returns the managedFields entry that wrote a field such as "spec.replicas"; {} if there is none.
+
+    The entry that owns the longest prefix of the path wins, and among those the newest. An empty path selects the
+    newest entry of all.
     """
     found: tuple[int, str, Mapping[str, Any]] = (0, "", {})
-    parts = path.split(".") if path else []
+    segments = path.split(".") if path else []
     for entry in obj["metadata"].get("managedFields") or ():
         length, fields = 0, entry.get("fieldsV1") or {}
-        for part in parts:
-            if f"f:{part}" not in fields:
+        for segment in segments:
+            if f"f:{segment}" not in fields:
                 break
-            length, fields = length + 1, fields[f"f:{part}"]
-        if (length or not parts) and (length, entry.get("time", "")) >= found[:2]:
+            length, fields = length + 1, fields[f"f:{segment}"]
+        if (length or not segments) and (length, entry.get("time", "")) >= found[:2]:
             found = length, entry.get("time", ""), entry
     return found[2]
 
 
 def select_fields(value: Any, fields: Mapping[str, Any]) -> Any:
-    """The part of an object that an entry's fieldsV1 names. Items of lists are chosen by their keys, in place of their index."""
+    """Extracts the fields that an entry's fieldsV1 names. List items are selected by key, not by index."""
     if not any(step != "." for step in fields):
         return value
     if isinstance(value, dict):

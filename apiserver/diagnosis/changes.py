@@ -1,14 +1,14 @@
-"""The changes in a cluster, in order: first those of the last minutes, then each that happens. For any Kubernetes API server.
+"""An ordered stream of object changes from any Kubernetes API server: the recent past, then live changes.
 
     async with Changes(client, {"Pod": "pods", "Node": "nodes"}) as changes:
-        changes.past                                 # what the server still knows
+        changes.past                                 # what the watch cache still holds
         async for batch in changes:
             break                                    # after the next changes
 
-Each kind has a watch of its own, so changes are gathered for a moment and put in the order of their resourceVersions.
+Each kind has its own watch, so changes are buffered briefly and sorted by resourceVersion.
 
-API servers keep recent changes for watches that begin in the past, and reject one that begins too early with the oldest revision
-that is left. This server also tells who made each change, and when (records.py).
+An API server's watch cache keeps recent events. It rejects a watch that starts too early, and the error names the
+oldest available revision. Our server also reports the author and time of each change (records.py).
 """
 
 from __future__ import annotations
@@ -29,14 +29,19 @@ GATHER_S = 0.05
 QUIET_S = 0.1
 """After the newest change of an object that exists, only deletions can follow. They arrive together with it."""
 LIMIT_S = 10.0
-"""For a server that does not send the changes which it has."""
+"""The timeout for a server that does not replay its cached events."""
 _OLDEST = re.compile(r"too old resource version: \d+ \((\d+)\)")
 
 
 class ObjectChange(NamedTuple):
-    """old: None if the object is new. new: None if it was deleted. revision: of the store, when it happened.
+    """One change of an object.
 
-    author: who has made the change (authors.py); "" if the server does not tell. time_s: since the epoch, as far as it is known.
+    Attributes:
+        old: None if the object was created.
+        new: None if the object was deleted.
+        revision: The store revision of the change.
+        author: Who made the change (authors.py); "" if the server does not report it.
+        time_s: The best known time, in seconds since the epoch.
     """
 
     kind: str
@@ -55,10 +60,15 @@ class ObjectChange(NamedTuple):
 
 
 class Changes:
-    """resources: names by kind. namespace: None for all; nodes have none.
+    """Follows the changes of several resources.
 
-    rejected: the errors for those kinds that do not exist, or that this user may not read. present: the objects of the others, by
-    kind, as they are after `past` and before everything else.
+    Args:
+        resources: The resource names, by kind.
+        namespace: None means all namespaces. It is ignored for nodes.
+
+    Attributes:
+        rejected: The errors for kinds that do not exist, or that this user may not read.
+        present: The objects of the other kinds, as they are after `past` and before the first live change.
     """
 
     def __init__(self, client: Client, resources: Mapping[str, str], namespace: str | None = None) -> None:
@@ -75,7 +85,7 @@ class Changes:
         self.past: list[ObjectChange] = []
 
     async def __aenter__(self) -> Changes:
-        """Returns when the objects and the past are known. Raises the error of the server if it rejects everything."""
+        """Loads `present` and `past`. Raises the server's error if no resource is readable."""
         self.rejected = await find_rejected(self._client, self._resources, self._namespace)
         if len(self.rejected) == len(self._resources):
             raise next(iter(self.rejected.values()))
@@ -95,12 +105,12 @@ class Changes:
             for kind, informer in informers.items():
                 receive = partial(self._receive, kind)
                 informer.add_handler(on_add=partial(receive, None), on_update=receive, on_delete=receive)
-            self._waiting.clear()  # what exists already
+            self._waiting.clear()  # drops the initial adds
             pasts = await asyncio.gather(
                 *(
                     _read_past(self._client, kind, *place, self.present[kind], revisions[kind])
                     for kind, place in places.items()
-                    if kind != "Event"  # they tell themselves when they happened
+                    if kind != "Event"  # Events carry their own timestamps
                 )
             )
             self.past = await self._name_authors([change for past in pasts for change in past])
@@ -113,7 +123,7 @@ class Changes:
         await self._informers.stop()
 
     async def __aiter__(self) -> AsyncIterator[list[ObjectChange]]:
-        """Yields what has happened since the last time."""
+        """Yields each new batch of changes."""
         while True:
             await self._happened.wait()
             await asyncio.sleep(GATHER_S)
@@ -122,7 +132,7 @@ class Changes:
             yield await self._name_authors(changes, now_s=time.time())
 
     async def _name_authors(self, changes: list[ObjectChange], now_s: float = 0.0) -> list[ObjectChange]:
-        """The changes in their order, with authors and times. now_s: 0 for changes of the past."""
+        """Sorts the changes, and adds authors and times. `now_s` is 0 for past changes."""
         changes.sort(key=lambda change: change.revision)
         first, writes = await self._ask_authors() if changes and self._tells_authors else (0, {})
         self._told = max(self._told, changes[-1].revision if changes else 0)
@@ -132,14 +142,15 @@ class Changes:
             write = dict(writes.get(str(change.revision)) or {})
             last_s = write.pop("time", 0.0) or now_s or max(last_s, _time_of(change.object))
             author = name_author(kind=change.kind, obj=change.object, **write) if write else ""
-            if not write and change.new is None and 0 < first < change.revision:  # the API server has not deleted it
+            if not write and change.new is None and 0 < first < change.revision:  # the deletion bypassed the API server
                 author = API_SERVER if change.kind == "Event" else ETCD_CLIENT  # events expire
             found.append(change._replace(author=author, time_s=last_s))
         return found
 
     async def _ask_authors(self) -> tuple[int, dict[str, Any]]:
-        """(the first revision whose author is known, authors by revision). Other servers do not tell, and ours tells only
-        administrators.
+        """Returns the first revision with a known author, and the authors by revision.
+
+        Only our server reports authors, and only to administrators.
         """
         try:
             response = await self._client.raw("/kvcluster/authors", query={"after": str(self._told)})
@@ -156,19 +167,19 @@ class Changes:
 
 
 async def ask_server(client: Client, path: str, **query: str) -> Object:
-    """What a server of this project knows about its cluster; {} if it is another server, or if this user may not ask."""
+    """Queries a /kvcluster endpoint. Returns {} for other API servers, or if the user is not authorized."""
     with ignoring("Forbidden", "NotFound", "MethodNotAllowed"):
         return await client.raw(path, query=query)
     return {}
 
 
 async def find_alarms(client: Client) -> list[str]:
-    """A line for each alarm and each full disk of the store; empty also if the server does not tell (see `ask_server`)."""
+    """Returns a line for each store alarm and each full disk; none if `ask_server` gets no result."""
     return list((await ask_server(client, "/kvcluster/members")).get("alarms", ()))
 
 
 async def find_rejected(client: Client, resources: Mapping[str, str], namespace: str | None) -> dict[str, StatusError]:
-    """The errors for those kinds that do not exist, or that this user may not read."""
+    """Returns the errors for kinds that do not exist, or that this user may not read."""
 
     async def read(kind: str, resource: str) -> StatusError | None:
         try:
@@ -190,8 +201,11 @@ def _namespace_of(kind: str, namespace: str | None) -> str | None:
 async def _read_past(
     client: Client, kind: str, resource: str, namespace: str | None, present: Objects, until: int
 ) -> list[ObjectChange]:
-    """The changes that led to the present objects, up to a revision. The first one that is left of an object does not tell what
-    was before, unless it is its creation."""
+    """Returns the changes that led to the present objects, up to the revision `until`.
+
+    An object's oldest cached event is skipped unless it is a creation or deletion, because the previous version is
+    unknown.
+    """
     newest = max(map(_revision_of, present), default=0)
     past: list[ObjectChange] = []
     known: dict[str, Object] = {}

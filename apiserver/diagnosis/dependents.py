@@ -1,4 +1,4 @@
-"""What stands in the way of objects that need others: claims, Services, Ingresses, autoscalers and disruption budgets."""
+"""Explains why objects with dependencies are not ready: PVCs, Services, Ingresses, HPAs and PDBs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from apiserver.diagnosis.readiness import NOT_SEEN, SCALED, Obstacle, find_state
 from apiserver.objects.meta import LabelSelector, label_selector_of
 
 Explain = Callable[[str, Object], Obstacle | None]
-"""Progress.explain: what stands in the way of another object, of this kind."""
+"""ReadinessExplainer.explain: given a kind and an object, returns what blocks that object."""
 NO_BALANCER = "it has no load balancer"
 NO_POD = "it selects no pod"
 CREATORS = (*SCALED, "CronJob", "Job")
@@ -21,14 +21,14 @@ def _explain_node(_: KnownObjects, __: Explain, node: Object) -> Obstacle | None
     return Obstacle(state, (find_condition(node, "Ready") or {}).get("message", ""), node) if state else None
 
 
-def _explain_claim(known: KnownObjects, _: Explain, claim: Object) -> Obstacle | None:
-    """Without an event, the claim waits for its first pod."""
-    state, why = find_state("PersistentVolumeClaim", claim), known.last_event(claim)
-    return Obstacle(state, why, claim) if state and why else None
+def _explain_pvc(known: KnownObjects, _: Explain, pvc: Object) -> Obstacle | None:
+    """Without an Event, the PVC is only waiting for its first consumer."""
+    state, why = find_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
+    return Obstacle(state, why, pvc) if state and why else None
 
 
 def _explain_selector(known: KnownObjects, explain: Explain, obj: Object, selector: LabelSelector) -> Obstacle | None:
-    """Why a selector finds no pod; None if it finds some, or if a workload exists that may create one later."""
+    """Explains why a selector matches no pod; None if it matches some, or if a workload may create one later."""
     namespace = obj["metadata"]["namespace"]
     if "Pod" not in known or selector.is_everything or known.select_pods(namespace, selector):
         return None
@@ -86,33 +86,33 @@ def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> 
     return None
 
 
-def _explain_autoscaler(known: KnownObjects, explain: Explain, autoscaler: Object) -> Obstacle | None:
-    target = autoscaler["spec"]["scaleTargetRef"]
+def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle | None:
+    target = hpa["spec"]["scaleTargetRef"]
     kind, name = target["kind"], target["name"]
-    found = known.find(kind, autoscaler["metadata"]["namespace"], name)
+    found = known.find(kind, hpa["metadata"]["namespace"], name)
     if found is None and kind in known:
-        return Obstacle("its target is missing", f'{kind.lower()} "{name}" not found', autoscaler)
+        return Obstacle("its target is missing", f'{kind.lower()} "{name}" not found', hpa)
     if found is not None and (below := explain(kind, found)):
         return below._replace(state=f"{kind.lower()}/{name}: {below.state}")
-    if not (autoscaler.get("status") or {}).get("conditions"):
-        return Obstacle(NOT_SEEN, "", autoscaler)
-    able, active = find_condition(autoscaler, "AbleToScale") or {}, find_condition(autoscaler, "ScalingActive") or {}
+    if not (hpa.get("status") or {}).get("conditions"):
+        return Obstacle(NOT_SEEN, "", hpa)
+    able, active = find_condition(hpa, "AbleToScale") or {}, find_condition(hpa, "ScalingActive") or {}
     for condition in (able, active if active.get("reason") == "FailedGetResourceMetric" else {}):
         if condition.get("status") == "False":
-            return Obstacle("it does not scale", condition.get("message", ""), autoscaler)
+            return Obstacle("it does not scale", condition.get("message", ""), hpa)
     return None
 
 
-def _explain_budget(known: KnownObjects, explain: Explain, budget: Object) -> Obstacle | None:
-    obstacle = _explain_selector(known, explain, budget, label_selector_of(budget["spec"].get("selector")))
-    return obstacle if obstacle is not None and obstacle.source is budget else None
+def _explain_pdb(known: KnownObjects, explain: Explain, pdb: Object) -> Obstacle | None:
+    obstacle = _explain_selector(known, explain, pdb, label_selector_of(pdb["spec"].get("selector")))
+    return obstacle if obstacle is not None and obstacle.source is pdb else None
 
 
 EXPLAIN: Mapping[str, Callable[[KnownObjects, Explain, Object], Obstacle | None]] = {
     "Node": _explain_node,
-    "PersistentVolumeClaim": _explain_claim,
+    "PersistentVolumeClaim": _explain_pvc,
     "Service": _explain_service,
     "Ingress": _explain_ingress,
-    "HorizontalPodAutoscaler": _explain_autoscaler,
-    "PodDisruptionBudget": _explain_budget,
+    "HorizontalPodAutoscaler": _explain_hpa,
+    "PodDisruptionBudget": _explain_pdb,
 }

@@ -1,4 +1,4 @@
-"""The differences between two versions of an object, as readable lines.
+"""A human-readable, field-by-field diff of two versions of an object.
 
 spec.replicas: 1 → 3
 metadata.labels[app.kubernetes.io/name]: (none) → web
@@ -24,16 +24,16 @@ BOOKKEEPING = frozenset(
 )
 """Fields that only change together with others, and add no information."""
 KEYS = ("name", "type", "uid", "ip", "addresses")
-"""Fields that identify the items of a list, if each item has another value."""
+"""Fields that identify the items of a list, if their values are unique."""
 STATES = {"waiting", "running", "terminated"}
-"""Of containers."""
+"""The container states."""
 TAINT = {"key", "value", "effect", "timeAdded"}
 ADDRESSES = ("ip", "addresses")
-"""Those that say enough about an item that was added or removed."""
+"""The keys whose value alone describes an added or removed item."""
 
 
 def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
-    """A line for each changed field that is not in BOOKKEEPING. old, new: None if the field does not exist."""
+    """Yields a line for each changed field that is not in BOOKKEEPING. None stands for an absent field."""
     if old == new:
         return
     if _is_condition(old) or _is_condition(new):
@@ -58,7 +58,7 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
 
 
 def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
-    """What was removed, added and changed. Whole lists only if their order has changed."""
+    """Yields removed, added and changed items. Whole lists are shown only if just their order has changed."""
     key = _find_key(old, new)
     if key is None:
         removed, added = _without(old, new), _without(new, old)
@@ -82,11 +82,11 @@ def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
                 yield f"{at}: {_show(one)} → {_show(other)}"
     for sign, items in (("-", removed), ("+", added)):
         if items:
-            yield f"{path}: {sign} {_cut(', '.join(map(_write, items)))}"
+            yield f"{path}: {sign} {_truncate(', '.join(map(_write, items)))}"
 
 
 def _without(items: list[Any], others: Iterable[Any]) -> list[Any]:
-    """The items that the others do not have as often."""
+    """Returns the multiset difference of `items` and `others`."""
     left = list(items)
     for other in others:
         if other in left:
@@ -95,7 +95,7 @@ def _without(items: list[Any], others: Iterable[Any]) -> list[Any]:
 
 
 def is_removal(line: str) -> bool:
-    """Whether a line says only that something is gone. Then nobody owns the field."""
+    """Whether a line describes only a removal. No field manager owns a removed field."""
     return line.endswith("→ (none)") or line.partition(": ")[2].startswith("- ")
 
 
@@ -118,7 +118,7 @@ def _find_key(old: list[Any], new: list[Any]) -> str | None:
 
 
 def _read_key(item: Any, key: str) -> str:
-    """Its value as text; "" if the item has none."""
+    """Returns the item's value for `key` as a string; "" if it has none."""
     value = item.get(key) if isinstance(item, dict) else None
     if isinstance(value, list) and all(isinstance(each, str) for each in value):
         return ",".join(value)
@@ -144,11 +144,11 @@ def _show(value: Any) -> str:
         ((state, more),) = value.items()
         code = f"exit code {more['exitCode']}" if "exitCode" in more else ""
         why = ": ".join(filter(None, (code, more.get("reason"), more.get("message"))))
-        return _cut(f"{state} ({why})" if why else state)
+        return _truncate(f"{state} ({why})" if why else state)
     if _is_condition(value):
         why = ": ".join(filter(None, (value.get("reason"), value.get("message"))))
         return to_line(f"{value['status']} ({why})" if why else str(value["status"]))
-    return _cut(_write(value))
+    return _truncate(_write(value))
 
 
 def _write(value: Any) -> str:
@@ -157,5 +157,5 @@ def _write(value: Any) -> str:
     return value if isinstance(value, str) and value else json.dumps(value, ensure_ascii=False)
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     return to_line(text if len(text) <= MAX_VALUE_CHARS else f"{text[:MAX_VALUE_CHARS]}…")

@@ -1,4 +1,4 @@
-"""The changes in a cluster, with their times and authors, for the report of a failed test.
+"""The change history of objects, with times and authors, for `kube.history` and test failure reports.
 
     print(await cluster.history("pods/web-0"))
 
@@ -11,7 +11,7 @@
 
 The store keeps old versions of objects for 5 to 10 minutes, until their compaction, or less if there are many
 (server/storage/compaction.py). So a history costs nothing until it is read, and also contains direct writes to the store. The
-server remembers the authors of the newest changes; of older ones the object itself tells, with the time in seconds (authors.py).
+server remembers the authors of the newest changes; older ones come from managedFields, in whole seconds (authors.py).
 """
 
 from __future__ import annotations
@@ -35,53 +35,67 @@ from kvcluster.errors import CompactedError
 FREQUENT = ("events", "leases")
 """Resources that a history of all objects leaves out, because they change constantly."""
 MIN_LINES = 5
-"""How many lines `History.about` shows of each object at least, if it has so many."""
+"""The minimum number of lines that `History.about` shows for an object, if it has that many."""
 UNREADABLE = '{"metadata": {}}'
-"""Stands for an object that another server has encrypted."""
+"""The placeholder for an object that another server has encrypted."""
 TIME_WIDTH = len("17:04:05.120")
 DELETION = "metadata.deletionTimestamp"
 HIDDEN = "secrets"
-"""The resource whose values are not shown."""
+"""The resource whose values are redacted."""
 
 
-class Change(NamedTuple):
-    """One change of an object.
+class HistoryEntry(NamedTuple):
+    """One change of an object, as an item of `History`.
 
-    object: in the form of kubectl: "pods/web-0", "pods/web-0 -n shop". action: "created", "changed" or "deleted".
-    differences: a line for each field. by: who made the change (authors.py). part: the subresource that it has written. time: as
-    shown, in the time zone of this machine. These are "" if they are not known.
+    Attributes:
+        object: The object in kubectl's form, such as "pods/web-0" or "pods/web-0 -n shop".
+        action: "created", "changed" or "deleted".
+        differences: One line for each changed field.
+        by: The author of the change; "" if unknown.
+        subresource: The subresource that was written, such as "status"; "" if none or unknown.
+        time: The formatted time, in the host's time zone; "" if unknown.
     """
 
     object: str
     action: str
     differences: Sequence[str]
     by: str = ""
-    part: str = ""
+    subresource: str = ""
     time: str = ""
 
     def __str__(self) -> str:
         time = self.time or " " * TIME_WIDTH
-        head = f"{time}  {self.action}" + f" by {self.by}" * bool(self.by) + f" ({self.part})" * bool(self.part)
+        head = (
+            f"{time}  {self.action}"
+            + f" by {self.by}" * bool(self.by)
+            + f" ({self.subresource})" * bool(self.subresource)
+        )
         return "\n".join([head, *(" " * len(time) + f"    {line}" for line in self.differences)])
 
 
-class History(list[Change]):
-    """Changes, the oldest first. As text they are grouped by object."""
+class History(list[HistoryEntry]):
+    """A list of changes, oldest first, as returned by `kube.history`. `str` groups them by object."""
 
     def __str__(self) -> str:
         return "\n".join(line for lines in self._by_object().values() for line in lines) or "nothing has changed"
 
     def _by_object(self) -> dict[str, list[str]]:
         """The lines for each object, in the order of their first changes."""
-        by_object: dict[str, list[Change]] = {}
+        by_object: dict[str, list[HistoryEntry]] = {}
         for change in self:
             by_object.setdefault(change.object, []).append(change)
         return {name: [name, *_indent(changes)] for name, changes in by_object.items()}
 
     def about(self, text: str, max_lines: int) -> str:
-        """A short form of at most max_lines lines.
+        """Summarizes the history for a failure report.
 
-        It begins with the objects that `text` names, in its order; then comes the end of what happened to the others.
+        Args:
+            text: A string, such as an error message. The objects that it mentions come first, in its order; the latest
+                changes of the other objects follow.
+            max_lines: The maximum number of lines.
+
+        Returns:
+            The summary.
         """
         blocks = self._by_object()
         places = {name: place for name in blocks if (place := _find_name(name, text)) >= 0}
@@ -101,18 +115,18 @@ class History(list[Change]):
 
 
 def _find_name(change_object: str, text: str) -> int:
-    """Where the text names the object of a change, with or without its resource; -1 if it does not."""
+    """Returns the position at which `text` mentions the object's name; -1 if it does not."""
     name = change_object.partition("/")[2].partition(" ")[0]
     found = re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", text)
     return -1 if found is None else found.start()
 
 
-def _indent(changes: Iterable[Change]) -> Iterator[str]:
+def _indent(changes: Iterable[HistoryEntry]) -> Iterator[str]:
     return (f"  {line}" for change in changes for line in str(change).split("\n"))
 
 
 async def read_events(store: Client, after: int, only: bytes = b"") -> list[Event]:
-    """All writes after a revision, or after the last compaction if that is later. only: a single key."""
+    """Returns all writes after a revision, or after the last compaction if that is later. `only` selects one key."""
     newest = (await store.get(b"\0")).revision
     events: list[Event] = []
     while after < newest:
@@ -121,7 +135,8 @@ async def read_events(store: Client, after: int, only: bytes = b"") -> list[Even
             await watcher.request_progress()
             async for batch in watcher:
                 events += batch.events
-                # A remote store answers a progress request only when it is retried, so the newest event ends the wait, too.
+                # A remote store responds to a progress request only when it is retried, so the newest event also ends
+                # the wait.
                 if (batch.events[-1].kv.mod_revision if batch.events else batch.revision) >= newest:
                     return events
         except CompactedError as error:
@@ -132,7 +147,7 @@ async def read_events(store: Client, after: int, only: bytes = b"") -> list[Even
 
 
 def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, only: bytes = b"") -> History:
-    """only: the key of a single object; by default all objects, without events and leases."""
+    """Builds the history of the object with the key `only`; by default, of all objects except Events and Leases."""
     resources = {resource.stored.storage_prefix: resource.stored for resource in catalog.resources()}
     history = History()
     for event in events:
@@ -149,19 +164,19 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
         if old and new:
             lines = list(differences(old, new))
             if not lines or (lines[0].startswith(DELETION) and "deletionTimestamp" in old["metadata"]):
-                continue  # only BOOKKEEPING has changed, or the end of a deletion that has begun
+                continue  # only BOOKKEEPING has changed, or the deadline of a pending deletion
             if resource.plural == HIDDEN:
                 lines = [f"{line.partition(': ')[0]}: changed" for line in lines]
         action = "deleted" if now is None else "created" if now.version == 1 else "changed"
         obj = new or old
         assert obj is not None
         if write is not None:
-            time_s, (user, user_agent, manager, part) = write
+            time_s, (user, user_agent, manager, subresource) = write
             by = name_author(manager, resource.kind, obj, user=user, user_agent=user_agent)
-            author = by, part, format_local_time(time_s)[11:]
+            author = by, subresource, format_local_time(time_s)[11:]
         else:
             author = _read_author(resource.kind, new, lines) if new else ("", "", "")
-        history.append(Change(_name_of(resource.plural, namespace, name), action, lines, *author))
+        history.append(HistoryEntry(_name_of(resource.plural, namespace, name), action, lines, *author))
     return history
 
 
@@ -170,7 +185,7 @@ def _name_of(plural: str, namespace: str, name: str) -> str:
 
 
 def _read_author(kind: str, obj: Object, lines: Sequence[str]) -> tuple[str, str, str]:
-    """(by, part, time) of the change that led to this version of an object. lines: its differences."""
+    """Returns the author, subresource and time of the change that produced this version. `lines` is its diff."""
     if any(line.startswith("spec.nodeName: (none)") for line in lines):
         scheduled = find_condition(obj, "PodScheduled") or {}
         return "kube-scheduler", "binding", _read_time(scheduled.get("lastTransitionTime"))[11:]
@@ -183,29 +198,29 @@ def _read_author(kind: str, obj: Object, lines: Sequence[str]) -> tuple[str, str
 
 
 def _read_time(text: str | None) -> str:
-    """A time of an object as people read it: "2026-01-02 17:04:05"; "" if there is none."""
+    """Formats a timestamp in local time, such as "2026-01-02 17:04:05"; "" if there is none."""
     return format_local_time(parse_time(text))[:19] if text else ""
 
 
 async def ask_history(client: ApiClient, resource: ResourceName, name: str, namespace: str | None) -> History:
-    """The changes of an object that its cluster knows. If it is another one, or this user may not ask: what the object tells.
+    """Fetches an object's history. Falls back to managedFields for other API servers, or if the user is not authorized.
 
-    Raises StatusError NotFound if there is nothing known about such an object.
+    Raises StatusError NotFound if the object has no history and does not exist.
     """
     asked = {"object": f"{resource.plural}/{name}", "namespace": namespace or "default"}
     response = await ask_server(client, "/kvcluster/history", **asked)
-    found = History(Change(**change) for change in response.get("changes", ()))
+    found = History(HistoryEntry(**change) for change in response.get("changes", ()))
     return found or build_last_changes(await client.get(resource, name, namespace), resource.plural)
 
 
 def build_last_changes(obj: Object, plural: str) -> History:
-    """What the object itself tells, on any API server: the last author of each field, with its present value."""
+    """Builds a history from managedFields, on any API server: the last manager and current value of each field."""
     metadata = obj["metadata"]
     name = _name_of(plural, metadata.get("namespace", ""), metadata["name"])
     history = History()
 
     def order(entry: Mapping[str, Any]) -> tuple[str, bool]:
-        """Within a second, those who have written the spec were the first."""
+        """Within one second, writers of the spec sort first."""
         return entry.get("time", ""), "f:spec" not in (entry.get("fieldsV1") or {})
 
     for entry in sorted(metadata.get("managedFields") or (), key=order):
@@ -216,7 +231,7 @@ def build_last_changes(obj: Object, plural: str) -> History:
         ]
         action = "applied" if entry.get("operation") == "Apply" else "written"
         time = _read_time(entry.get("time"))
-        history.append(Change(name, action, shown, entry.get("manager", ""), entry.get("subresource", ""), time))
+        history.append(HistoryEntry(name, action, shown, entry.get("manager", ""), entry.get("subresource", ""), time))
     return history
 
 

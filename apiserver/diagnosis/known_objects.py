@@ -1,4 +1,4 @@
-"""The objects of a cluster that say how far the others are, with indexes."""
+"""An index over a cluster's objects (by name, owner, label and Event) for readiness diagnosis."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ RESOURCES = {
     "PodDisruptionBudget": "policy/v1/poddisruptionbudgets",
     "Event": "events",
 }
-"""What is read, by kind. Of several objects with the same problem, the first one is named."""
+"""The resources to list, by kind. If several objects share a problem, the first in this order is reported."""
 COMBINED = "(combined from similar events): "
-CLAIM_EVENTS = ("FailedBinding", "ExternalProvisioning")
-"""Reasons of events that say why a claim waits, and are no warnings."""
+PVC_EVENTS = ("FailedBinding", "ExternalProvisioning")
+"""The reasons of non-warning Events that explain why a PVC is pending."""
 
 
 class KnownObjects:
-    """objects: by kind, as in RESOURCES. Kinds that are not there are unknown."""
+    """Indexes `objects`, which are keyed by kind as in RESOURCES. A missing kind is unknown, not empty."""
 
     def __init__(self, objects: Mapping[str, Collection[Object]]) -> None:
         self._objects = objects
@@ -55,9 +55,9 @@ class KnownObjects:
                     self._labelled[namespace, key, value].append(obj)
         for event in sorted(objects.get("Event", ()), key=time_of_event):
             reason = event.get("reason", "")
-            if event.get("type") == "Warning" or reason in CLAIM_EVENTS:
+            if event.get("type") == "Warning" or reason in PVC_EVENTS:
                 found = self._events[event["involvedObject"].get("uid", "")]
-                found.pop(reason, None)  # the last one is at the end
+                found.pop(reason, None)  # moves the newest to the end
                 found[reason] = event.get("message", "").removeprefix(COMBINED)
 
     def __contains__(self, kind: str) -> bool:
@@ -76,7 +76,7 @@ class KnownObjects:
         return self._children.get(owner["metadata"]["uid"], [])
 
     def warnings(self, obj: Object) -> dict[str, str]:
-        """The messages of its events by their reasons, the last one at the end."""
+        """Returns the messages of an object's warning Events by reason, newest last."""
         return self._events.get(obj["metadata"]["uid"], {})
 
     def find(self, kind: str, namespace: str, name: str) -> Object | None:
@@ -101,7 +101,7 @@ class KnownObjects:
 
 
 def time_of_event(event: Object) -> str:
-    """To the second, because events have times of two precisions."""
+    """Returns an Event's time, truncated to seconds, because Events use two timestamp precisions."""
     series = event.get("series") or {}
     times = (series.get("lastObservedTime"), event.get("lastTimestamp"), event.get("eventTime"))
     return str(next(filter(None, times), event["metadata"].get("creationTimestamp", "")))[:19]

@@ -1,12 +1,12 @@
-"""How far each object of a cluster is, and what stands in its way: as the scheduler, a kubelet, a controller or an event says it.
+"""Root cause analysis: explains why an object is not ready by following its dependencies.
 
     Ingress ─► Service ───────────────┐
     HorizontalPodAutoscaler ─┐        │
                      Job ────┤        ▼
     Deployment ─► ReplicaSet ┴─────► Pod ─► Node, PersistentVolumeClaim
 
-An object that is not ready asks those that it depends on, and the last one that knows a reason gives it. `kube.wait`, the reports
-of failed tests and `apiserver why`, `top`, `try` and `up` all ask this module.
+The deepest dependency with a known reason supplies it, in the words of the scheduler, a kubelet, a controller or an
+Event. `kube.wait`, test failure reports and `apiserver why`, `top`, `try` and `up` all use this module.
 """
 
 from __future__ import annotations
@@ -39,16 +39,16 @@ class Unready(NamedTuple):
         return f"{name_of(self.object, self.kind)}: {self.obstacle}"
 
 
-class Progress:
-    """Explains objects. objects: by kind, as in RESOURCES; nothing is said about kinds that are not there."""
+class ReadinessExplainer:
+    """Explains why objects are not ready. `objects` is keyed by kind as in RESOURCES; missing kinds are not judged."""
 
     def __init__(self, objects: Mapping[str, Collection[Object]]) -> None:
         self._known = KnownObjects(objects)
 
     def find_unready(self, uids: Collection[str] | None = None) -> list[Unready]:
-        """Those of these objects that are not ready; without Services and others whose problem is that of an object before them.
+        """Returns the unready objects, except Services and other dependents whose root cause is already reported.
 
-        uids: by default, of all objects that no workload has created.
+        `uids` selects the objects to check. The default is all objects that no workload owns.
         """
         found, sources = [], set()
         for kind, obj in self._known:
@@ -63,7 +63,7 @@ class Progress:
         return found
 
     def explain(self, kind: str, obj: Object) -> Obstacle | None:
-        """What stands in the way of an object; None if it is ready, or if nothing is known about it."""
+        """Returns what blocks an object; None if it is ready, or if nothing is known about it."""
         finalizers = obj["metadata"].get("finalizers")
         if is_deleting(obj) and finalizers:
             return Obstacle("it is being deleted", f"finalizers remain: {', '.join(finalizers)}", obj)
@@ -124,8 +124,8 @@ def _explain_by_convention(obj: Object) -> Obstacle | None:
     return None
 
 
-async def read_progress(client: Client, namespace: str | None = None) -> Progress:
-    """Reads the objects of a cluster, or of one namespace and the nodes; without those that this user may not read."""
+async def load_explainer(client: Client, namespace: str | None = None) -> ReadinessExplainer:
+    """Lists the objects of a cluster, or of one namespace plus the nodes. Skips resources that are not readable."""
 
     async def read(kind: str, resource: str) -> Collection[Object] | None:
         try:
@@ -136,24 +136,26 @@ async def read_progress(client: Client, namespace: str | None = None) -> Progres
             return None
 
     found = await asyncio.gather(*(read(*item) for item in RESOURCES.items()))
-    return Progress({kind: objects for kind, objects in zip(RESOURCES, found, strict=True) if objects is not None})
+    return ReadinessExplainer(
+        {kind: objects for kind, objects in zip(RESOURCES, found, strict=True) if objects is not None}
+    )
 
 
 async def find_unready(
     client: Client, uids: Collection[str] | None = None, namespace: str | None = None
 ) -> list[Unready]:
-    """As Progress.find_unready, and says also which devices a pod has not found."""
-    found = (await read_progress(client, namespace)).find_unready(uids)
+    """Like ReadinessExplainer.find_unready, but also reports the devices that a pod could not get."""
+    found = (await load_explainer(client, namespace)).find_unready(uids)
     return [each._replace(obstacle=await _add_devices(client, each.obstacle)) for each in found]
 
 
 async def explain(client: Client, kind: str, obj: Object) -> Obstacle | None:
-    """What stands in the way of one object; None if it is ready, or if nothing is known about it."""
+    """Returns what blocks one object; None if it is ready, or if nothing is known about it."""
     if kind == "Node" or kind not in EXPLAIN:
-        alone = Progress({}).explain(kind, obj)
+        alone = ReadinessExplainer({}).explain(kind, obj)
         if alone is None or kind == "Node":
             return alone  # other objects would change nothing, and there may be very many
-    obstacle = (await read_progress(client, obj["metadata"].get("namespace"))).explain(kind, obj)
+    obstacle = (await load_explainer(client, obj["metadata"].get("namespace"))).explain(kind, obj)
     return obstacle and await _add_devices(client, obstacle)
 
 
@@ -163,7 +165,7 @@ async def _add_devices(client: Client, obstacle: Obstacle) -> Obstacle:
 
 
 async def explain_devices(client: Client, pod: Object) -> str:
-    """What the pod's requests find on the nodes, or which claim is missing; "" for others, and for pods with a node."""
+    """Explains why an unscheduled pod's ResourceClaims are missing or cannot be allocated; "" for any other object."""
     spec = pod.get("spec") or {}
     if "containers" not in spec or "resourceClaims" not in spec or spec.get("nodeName"):
         return ""

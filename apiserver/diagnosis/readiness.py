@@ -1,4 +1,7 @@
-"""How far one object is, by its own fields, and why its pod is stuck. Pure functions; progress.py looks at other objects, too."""
+"""Judges the readiness of a single object from its own fields, and explains stuck pods.
+
+These are pure functions. progress.py also follows an object's dependencies.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +18,22 @@ SERVICE_NAME = "kubernetes.io/service-name"
 """The label of an EndpointSlice with the name of its Service."""
 SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
 STARTING = ("", "ContainerCreating", "PodInitializing")
-"""States of a container that do not say what it waits for. An event does."""
+"""Waiting reasons that do not say what the container waits for. An Event has the details."""
 WAITING = re.compile("Pending|ContainerCreating|PodInitializing|SchedulingGated|Running|NotReady|Init:[0-9]+/[0-9]+")
-"""The status of pods that only need more time, as far as their column STATUS tells."""
+"""The values of the STATUS column for pods that only need more time."""
 NOT_COMPLETE = "not complete"
 NOT_SEEN = "no controller has looked at it yet"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
-"""What the scheduler adds about preemption after the reason why a pod fits nowhere."""
+"""The preemption suffix of the scheduler's message for an unschedulable pod."""
 
 
 class Obstacle(NamedTuple):
-    """state: how far the object is, such as "1 of 3 pods are ready". why: what stands in its way; "" if nobody says it.
+    """What keeps an object from being ready.
 
-    source: the object that the reason is about, which may be another one.
+    Attributes:
+        state: The object's progress, such as "1 of 3 pods are ready".
+        why: The cause; "" if none is reported.
+        source: The object that the cause refers to, which may be a dependency.
     """
 
     state: str
@@ -36,7 +42,7 @@ class Obstacle(NamedTuple):
 
     @property
     def is_working(self) -> bool:
-        """Whether nothing is wrong so far: a Job runs, which may take hours, or an autoscaler has just been created."""
+        """Whether nothing is wrong so far: a Job is running, which may take hours, or an HPA has just been created."""
         return self.state in (NOT_COMPLETE, NOT_SEEN) and not self.why
 
     def __str__(self) -> str:
@@ -46,7 +52,7 @@ class Obstacle(NamedTuple):
 
 
 def name_of(obj: Object, kind: str = "") -> str:
-    """Such as "deployment/web", or "deployment/web -n shop". kind: of an object from a list, which does not have it."""
+    """Returns a name such as "deployment/web -n shop". Pass `kind` for list items, which lack that field."""
     metadata = obj.get("metadata") or {}
     namespace = metadata.get("namespace", "default")
     name = f"{(kind or obj['kind']).lower()}/{metadata.get('name') or metadata.get('generateName', '')}"
@@ -54,7 +60,7 @@ def name_of(obj: Object, kind: str = "") -> str:
 
 
 def find_state(kind: str, obj: Object) -> str:
-    """How far a workload, a claim or a node is, such as "1 of 3 pods are ready"; "" if it is ready or done."""
+    """Returns the state of a workload, PVC or node, such as "1 of 3 pods are ready"; "" if it is ready or done."""
     spec, status = obj.get("spec") or {}, obj.get("status") or {}
     if kind == "Pod":
         if is_ready(obj):
@@ -75,9 +81,9 @@ def find_state(kind: str, obj: Object) -> str:
 
 
 def rate_pod(pod: Object) -> str:
-    """What its status means: "ready", "done", "ending", "waiting" or "problem"."""
+    """Classifies a pod as "ready", "done", "ending", "waiting" or "problem"."""
     if is_deleting(pod):
-        return "ending"  # a container that was told to end may have failed
+        return "ending"  # a terminating container may exit with an error
     if not find_state("Pod", pod):
         return "ready" if is_ready(pod) else "done"
     return "waiting" if WAITING.fullmatch(pod_status(pod)) else "problem"
@@ -103,7 +109,7 @@ def _is_rolled_out(kind: str, spec: Object, status: Object, wanted: int) -> bool
 
 
 def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
-    """Why a pod that is not ready is stuck. warnings: messages of its events by their reasons, the last one at the end."""
+    """Explains why an unready pod is stuck. `warnings` has its Event messages by reason, newest last."""
     status, last = pod.get("status") or {}, next(reversed(warnings.values()), "")
     scheduled = find_condition(pod, "PodScheduled") or {}
     if scheduled.get("status") == "False":
@@ -115,16 +121,20 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
         if waiting.get("reason", "") not in STARTING:
             probe = warnings.get("Unhealthy", "")
             ended_by = probe if probe.startswith(("Liveness", "Startup")) else ""
-            parts = (": ".join(filter(None, (waiting["reason"], waiting.get("message")))), *_ends(container), ended_by)
+            parts = (
+                ": ".join(filter(None, (waiting["reason"], waiting.get("message")))),
+                *_terminations(container),
+                ended_by,
+            )
             return "; ".join(filter(None, parts))
     if status.get("phase") == "Failed":
-        ends = (end for container in status.get("containerStatuses", ()) for end in _ends(container))
+        ends = (end for container in status.get("containerStatuses", ()) for end in _terminations(container))
         return str(status.get("message") or next(ends, last))
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", ""))
 
 
-def _ends(container: Object) -> Iterator[str]:
-    """How the container has ended, such as "exit code 137 (OOMKilled)", unless it succeeded."""
+def _terminations(container: Object) -> Iterator[str]:
+    """Yields how the container terminated, such as "exit code 137 (OOMKilled)", unless it succeeded."""
     for state in (container.get("state") or {}, container.get("lastState") or {}):
         ended = state.get("terminated") or {}
         if ended.get("exitCode"):

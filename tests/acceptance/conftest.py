@@ -1,7 +1,7 @@
-"""Clusters, an etcd process and kubectl for the tests of what users do with the API server.
+"""Fixtures for the end-to-end tests of the API server: clusters, an etcd process and kubectl.
 
 A cluster runs in the event loop of its test and listens on real sockets of 127.0.0.1. kubectl and etcd are the real
-programs.
+binaries.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import pytest
 
 from apiserver.cluster import AsyncLocalCluster, write_kubeconfig
 from apiserver.server import Credentials
-from tests.processes import etcd_command, find_program
+from tests.processes import etcd_command, find_binary
 from tests.waiting import WAIT_S
 
 NO_CREDENTIALS = Credentials()
@@ -38,7 +38,7 @@ class Kubectl:
     ) -> None:
         self.kubeconfig = directory / "kubeconfig"
         write_kubeconfig(self.kubeconfig, url, credentials)
-        found = find_program(binary)
+        found = find_binary(binary)
         assert found, f"{binary} is not installed; `make test` installs it"
         self._binary = found
         kept = {name: os.environ[name] for name in ("PATH", "GOGC", "GOMEMLIMIT") if name in os.environ}

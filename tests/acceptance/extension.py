@@ -1,4 +1,4 @@
-"""A server that extends a cluster: an admission webhook with rules for pods at /rules, and the API shop.example.com/v1."""
+"""An extension server: a validating webhook for pods at /rules, and the aggregated API shop.example.com/v1."""
 
 from __future__ import annotations
 

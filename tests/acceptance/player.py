@@ -11,12 +11,12 @@ from tests.acceptance.script import MANIFESTS, Scenario, Step, matches
 from tests.waiting import WAIT_S
 
 ONLY = os.environ.get("KUBECTL_SCENARIO", "")
-"""For work on one scenario: a part of its name. The others are left out."""
+"""For debugging: runs only the scenarios whose name contains this string."""
 CONCURRENT_SCENARIOS = 3
 RETRY_INTERVAL_S = 1.0
 
 
-class Progress:
+class CommandCounter:
     """Counts commands, so that a test can act while scenarios run."""
 
     def __init__(self) -> None:
@@ -33,11 +33,11 @@ class Progress:
             await self._changed.wait_for(lambda: self.commands >= commands)
 
 
-async def play_all(kubectl: Kubectl, scenarios: dict[str, Scenario], progress: Progress | None = None) -> int:
+async def play_all(kubectl: Kubectl, scenarios: dict[str, Scenario], progress: CommandCounter | None = None) -> int:
     """Runs each scenario in its own namespace, several at once. Reports all failures. Returns the number of commands."""
     scenarios = {name: scenario for name, scenario in scenarios.items() if ONLY in name}
     assert scenarios, f"no scenario has {ONLY!r} in its name"
-    progress = progress or Progress()
+    progress = progress or CommandCounter()
     slots = asyncio.Semaphore(CONCURRENT_SCENARIOS)
     namespaces = [f"s{number}" for number in range(len(scenarios))]
     manifests = [f"apiVersion: v1\nkind: Namespace\nmetadata: {{name: {name}}}" for name in namespaces]
@@ -59,7 +59,7 @@ async def play_all(kubectl: Kubectl, scenarios: dict[str, Scenario], progress: P
 class _Player:
     """Runs one scenario. Its AssertionErrors contain the line of the script, the expected output and the actual one."""
 
-    def __init__(self, kubectl: Kubectl, namespace: str, name: str, progress: Progress) -> None:
+    def __init__(self, kubectl: Kubectl, namespace: str, name: str, progress: CommandCounter) -> None:
         self._kubectl = kubectl
         self._namespace = namespace
         self._name = name

@@ -13,7 +13,7 @@
     configmap/d created
     $ [1] get configmap nothing          must end with exit code 1; [*]: with any code except 0
     Error from server (NotFound): configmaps "nothing" not found
-    $ ~ get pods                         is repeated until it prints the expected output, for at most WAIT_S
+    $ ~ get pods                         is retried until it prints the expected output, for at most WAIT_S
     $ & get pods -w                      runs in the background until the scenario ends
     ? web-0                              waits until the background command prints a line with this text
 
@@ -38,7 +38,7 @@ _CODE = re.compile(r"\[(\d+|\*)\] ")
 
 
 class Step(NamedTuple):
-    """`kind` is "$" (run once), "~" (repeat), "&" (background) or "?" (wait for a line); `code` None means any except 0."""
+    """`kind` is "$" (run once), "~" (retry), "&" (background) or "?" (wait for a line); `code` None means any except 0."""
 
     line: int
     kind: str

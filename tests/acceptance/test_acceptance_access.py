@@ -1,4 +1,4 @@
-"""Access control as users meet it: kubectl and the official Python client over TLS, with RBAC."""
+"""End-to-end tests of authentication and RBAC over TLS, with kubectl and the official Python client."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def admin(cluster: AsyncLocalCluster, tmp_path) -> Kubectl:
 
 
 async def succeeds(kubectl: Kubectl, *arguments: str) -> str:
-    """Repeats a command until it succeeds, and returns its output: controllers and new roles take a moment."""
+    """Retries a command until it succeeds, and returns its output: controllers and new roles take a moment."""
     async with asyncio.timeout(WAIT_S):
         while (output := await kubectl.run(*arguments)).code:
             pass

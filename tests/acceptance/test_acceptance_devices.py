@@ -1,6 +1,6 @@
-"""Every way to ask for devices works, with the fixture `kube` and with kubectl (scripts/devices).
+"""End-to-end tests of Dynamic Resource Allocation (DRA), with the fixture `kube` and kubectl (scripts/devices).
 
-Each node has 8 GPUs that can be cut into slices, a network card, and a camera that several pods share.
+Each node has 8 partitionable GPUs, a network card, and a camera that several pods share.
 """
 
 from __future__ import annotations
@@ -53,13 +53,13 @@ spec:
 
 
 def exactly(device_class: str = "gpu.nvidia.com", selector: str = "", **fields: object) -> dict:
-    """What a request wants."""
+    """The `exactly` field of a device request."""
     selectors = {"selectors": [{"cel": {"expression": selector}}]} if selector else {}
     return {"deviceClassName": device_class, **selectors, **fields}
 
 
 def create(kube: LocalCluster, requests: dict[str, dict], **spec: object) -> str:
-    """Creates a claim and a pod that uses it. Returns the name of both. requests: by name."""
+    """Creates a ResourceClaim with these named requests, and a pod that uses it. Returns the name of both."""
     name = f"p{next(NUMBERS)}"
     wanted = [
         {"name": each, **(what if "firstAvailable" in what else {"exactly": what})} for each, what in requests.items()
@@ -96,7 +96,7 @@ def names_of(kube: LocalCluster, name: str) -> list[str]:
 
 
 def rejection(kube: LocalCluster, name: str) -> str:
-    """Why a pod cannot be placed."""
+    """Returns why a pod is unschedulable."""
     pod = kube.wait(f"pod/{name}", "PodScheduled=False")
     return pod["status"]["conditions"][0]["message"]
 
@@ -135,7 +135,7 @@ def test_two_functions_of_different_cards(kube: LocalCluster):
     assert names_of(kube, name) == ["0000-18-00-1", "0000-88-00-1"]
 
 
-def test_a_gpu_that_is_cut_is_not_given_as_a_whole(kube: LocalCluster):
+def test_a_partitioned_gpu_is_not_allocated_as_a_whole(kube: LocalCluster):
     kube.node("node-1").cordon()
     assert names_of(kube, create(kube, {"part": exactly("mig.nvidia.com")})) == ["gpu-0-mig-1g10gb-19-0"]
     assert names_of(kube, create(kube, {"gpu": exactly()})) == ["gpu-1"]
@@ -151,7 +151,7 @@ def test_pods_share_the_capacity_of_a_device(kube: LocalCluster):
     assert "cannot allocate all claims" in rejection(kube, create(kube, {"camera": exactly("camera")}))
 
 
-def test_pods_share_a_claim(kube: LocalCluster):
+def test_pods_share_a_resource_claim(kube: LocalCluster):
     first = create(kube, {"gpu": exactly()})
     kube.apply(build_pod("second", first))
     kube.wait("pod/second", "Running")
@@ -160,7 +160,7 @@ def test_pods_share_a_claim(kube: LocalCluster):
 
 
 def test_administrators_reach_devices_that_are_in_use(kube: LocalCluster):
-    """Only devices without counters: as in Kubernetes, a GPU that can be cut must have its counters left."""
+    """Only devices without counters: as in Kubernetes, a partitionable GPU needs its counters to be available."""
     kube.node("node-1").cordon()
     monitor = {"net": exactly(NETWORK, allocationMode="All", adminAccess=True)}
     with pytest.raises(StatusError, match="admin access to devices requires the `resource.kubernetes.io/admin-access"):
@@ -210,7 +210,7 @@ def build_old_pod(name: str, gpus: int, priority: str = "") -> dict:
 
 
 @pytest.mark.kube(nodes=1, devices="h100-plugin")
-def test_important_pods_take_the_devices_of_a_device_plugin(kube: LocalCluster):
+def test_high_priority_pods_preempt_for_devices_of_a_device_plugin(kube: LocalCluster):
     kube.apply(HIGH)
     kube.apply(build_old_pod("first", 5))
     kube.wait("pod/first", "Running")
@@ -222,8 +222,8 @@ def test_important_pods_take_the_devices_of_a_device_plugin(kube: LocalCluster):
 
 
 @pytest.mark.kube(nodes=1, devices="h100")
-def test_important_pods_wait_for_devices_of_claims(kube: LocalCluster):
-    """As in Kubernetes, where the scheduler does not preempt pods for their claims."""
+def test_high_priority_pods_wait_for_devices_of_resource_claims(kube: LocalCluster):
+    """As in Kubernetes, where the scheduler does not preempt pods for their ResourceClaims."""
     kube.apply(HIGH)
     kube.apply(build_old_pod("first", 5))
     kube.wait("pod/first", "Running")
@@ -271,7 +271,7 @@ async def test_kubectl(open_cluster, tmp_path):
         await play_all(Kubectl(tmp_path, cluster.url), load_scenarios("devices"))
 
 
-def test_a_pod_that_waits_in_vain_says_what_its_requests_find(kube):
+def test_an_unschedulable_pod_reports_what_its_requests_match(kube):
     name = create(kube, {"all": exactly(count=9)})
     with pytest.raises(TimeoutError, match=f"claim default/{name}, request all: 9 devices needed, "):
         kube.wait(f"pod/{name}", "Running", timeout_s=0.1)

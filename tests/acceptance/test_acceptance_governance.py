@@ -1,4 +1,4 @@
-"""Rules and extensions of a cluster, used with kubectl and the official Python client, on our store and on a real etcd.
+"""End-to-end tests of admission and extensions with kubectl and the Python client, on our store and on etcd.
 
 Quotas, limits, pod security, admission policies, webhooks, aggregated APIs and autoscaling. For kubectl, the tests of
 the first four are in scripts/*.txt.
@@ -52,7 +52,7 @@ def manifest(name: str) -> dict:
 
 
 def scale_to_six(kube: LocalCluster) -> None:
-    """Simulates a CPU usage for which the autoscaler needs six pods, and waits until it has them.
+    """Simulates a CPU usage for which the HPA needs six pods, and waits until it has them.
 
     Together the pods use 300m, which is 50% of what six pods request. The number of steps varies on a real etcd,
     because the simulated clock does not wait for its responses.

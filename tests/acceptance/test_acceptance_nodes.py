@@ -1,4 +1,4 @@
-"""The real kubectl runs scripts/nodes/*.txt, whose pods are processes on this machine: logs, exec, cp, attach, debug."""
+"""The real kubectl runs scripts/nodes/*.txt, whose pods are host processes: logs, exec, cp, attach, debug."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pods that get other resources while they run, sidecars and restart rules, with the fixture `kube`.
+"""End-to-end tests of in-place pod resizing, sidecars and restart rules, with the fixture `kube`.
 
 scripts/resizing.txt does the same with kubectl.
 """

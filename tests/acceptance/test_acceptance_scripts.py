@@ -10,9 +10,9 @@ import asyncio
 import pytest
 
 from tests.acceptance.conftest import Kubectl
-from tests.acceptance.player import ONLY, Progress, play_all
+from tests.acceptance.player import ONLY, CommandCounter, play_all
 from tests.acceptance.script import load_scenarios
-from tests.processes import find_program
+from tests.processes import find_binary
 
 SCENARIOS = load_scenarios()
 
@@ -30,7 +30,7 @@ async def test_kubectl_runs_every_scenario(open_cluster, tmp_path, store):
 async def test_kubectl_does_not_notice_new_leaders(open_cluster, tmp_path):
     """The leader of the store is stopped twice while the scenarios run."""
     async with open_cluster("three", nodes=3) as cluster:
-        store, progress = cluster.store, Progress()
+        store, progress = cluster.store, CommandCounter()
         async with asyncio.TaskGroup() as group:
             group.create_task(play_all(Kubectl(tmp_path, cluster.url), SCENARIOS, progress))
             for commands in (30, 60):
@@ -43,7 +43,7 @@ async def test_kubectl_does_not_notice_new_leaders(open_cluster, tmp_path):
 
 @pytest.mark.timeout(900)
 async def test_kubectl_1_20_runs_the_old_scenarios(open_cluster, tmp_path):
-    if find_program("kubectl-1.20") is None:
+    if find_binary("kubectl-1.20") is None:
         pytest.skip("kubectl-1.20 is missing; .ci/run takes it from Debian's package kubernetes-client")
     old = {name: scenario for name, scenario in SCENARIOS.items() if "old" in scenario.options}
     async with open_cluster("one", nodes=3) as cluster:

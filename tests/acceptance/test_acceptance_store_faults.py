@@ -1,4 +1,4 @@
-"""The API server while its store changes leaders, restarts or is compacted, and two API servers on one store.
+"""The API server during store failover, restart and compaction, and two API servers on one store.
 
 A watcher must receive every change once and in order, or status 410, after which it lists again. Acknowledged writes
 must not be lost.
@@ -129,7 +129,7 @@ class Writer:
         self._url = url + MAPS
 
     async def create(self, name: str) -> None:
-        """Repeats the request while the server is unavailable."""
+        """Retries the request while the server is unavailable."""
         body = {"metadata": {"name": name}}
         async with asyncio.timeout(WAIT_S):
             while True:
@@ -187,7 +187,8 @@ async def test_a_watch_misses_nothing_when_etcd_restarts(tmp_path: Path):
         async with run_api_server(store) as url, run_informer(url) as informer, open_writer(url) as writer:
             for number in range(10):
                 await writer.create(f"before-{number}")
-            await store.get(b"any")  # waits for the log: a single etcd 3.5.1 answers writes before (etcd issue 14370)
+            # waits for the WAL: a single etcd 3.5.1 acknowledges writes earlier (etcd issue 14370)
+            await store.get(b"any")
             etcd.kill()
             late = asyncio.create_task(writer.create("during"))
             await asyncio.sleep(0)

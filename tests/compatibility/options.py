@@ -1,4 +1,4 @@
-"""Checks whether the API server supports the options of requests. Each option has a probe, which tries it and returns a bool."""
+"""Probes the API server's support for request options. Each option has a probe that returns a bool."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes the generated tables of docs/compatibility.md: what Kubernetes serves, and whether the API server serves it, too.
+"""Generates the tables of supported Kubernetes APIs in docs/compatibility.md.
 
 `python -m tests.compatibility.page` updates the page. A test compares the page with a new result.
 """

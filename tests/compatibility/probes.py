@@ -1,7 +1,7 @@
-"""Checks whether the API server supports a resource, with its verbs, formats and subresources, by sending requests.
+"""Probes the API server's support for a resource, with its verbs, formats and subresources.
 
 The resources and verbs come from Kubernetes 1.37 (apiserver/objects/kinds/resources.json), not from our own catalog. Each
-result is YES, NO or a text about what is missing.
+result is YES, NO or a message about what is missing.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ class Prober:
         if "deletecollection" in resource.verbs:
             gone = await self.request("DELETE", resource.collection, labelSelector="probe=yes")
             found["deletecollection"] = yes_or_no(gone.is_ok)
-        # The server removes a deleted definition after its objects.
+        # The server removes a deleted CRD only after its custom resources.
         while resource.kind == "CustomResourceDefinition" and (left := await self.request("GET", item)).is_ok:
             await self.events(resource.collection, 1, resourceVersion=left.body["metadata"]["resourceVersion"])
         return found
@@ -234,7 +234,7 @@ async def _stream(prober: Prober, item: str, path: str, verb: str) -> bool:
 
 
 async def _proxy(prober: Prober, item: str, path: str, verb: str) -> bool:
-    """No program listens, so it is enough that the server tries to find an address."""
+    """Nothing listens, so it is enough that the server tries to find an address."""
     response = await prober.request("GET", f"{path}/")
     return response.body.get("reason") in ("BadRequest", "InternalError", "ServiceUnavailable")
 

@@ -1,4 +1,4 @@
-"""The features of pods and nodes in docs/compatibility.md: the API server keeps their fields, and the named tests exist."""
+"""The pod and node features in docs/compatibility.md: the API server keeps their fields, and their tests exist."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Downloads the suites. `.conformance/NAME/` gets an environment (`venv/` or `node_modules/`) and the tests (`source/`).
+"""Downloads the conformance suites into `.conformance/NAME/`.
 
-A suite is downloaded again only after its entry in suites.py has changed. `install` makes such environments for
-programs without a suite.
+Each gets an environment (`venv/` or `node_modules/`) and its tests (`source/`). A suite is downloaded again only after
+its entry in suites.py has changed. `install` creates such environments for tools without a suite.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SMOKE = Path(__file__).parent / "smoke"
 
 
 class NotFetched(Exception):
-    """The client cannot be installed on this machine: no wheel for this Python, no npm, or no network."""
+    """The client cannot be installed on this host: no wheel for this Python, no npm, or no network."""
 
 
 def dir_of(suite: Suite) -> Path:
@@ -74,14 +74,14 @@ def fetch(suite: Suite) -> None:
 
 
 def install(name: str, requirements: Sequence[str], constraints: Path) -> Path:
-    """Installs programs from PyPI, unless that was done before. Returns the directory with their commands. Raises NotFetched.
+    """Installs packages from PyPI, unless that was done before. Returns their bin directory. Raises NotFetched.
 
-    constraints: a file with the versions of all packages, also of those that the programs need.
+    `constraints` is a file that pins all packages, including transitive dependencies.
     """
     directory, entry = CACHE / name, repr((requirements, constraints.read_text(), sys.version_info[:2]))
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / "stamp").open("a+") as stamp:
-        fcntl.flock(stamp, fcntl.LOCK_EX)  # other test processes may need the same programs
+        fcntl.flock(stamp, fcntl.LOCK_EX)  # other test processes may need the same packages
         stamp.seek(0)
         if stamp.read() != entry:
             stamp.truncate(0)

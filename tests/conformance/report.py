@@ -1,4 +1,4 @@
-"""Writes the table of suites in docs/compatibility.md: passed tests on our server and on etcd, and why they differ."""
+"""Generates the conformance table in docs/compatibility.md: results on our server and on etcd, and why they differ."""
 
 from __future__ import annotations
 

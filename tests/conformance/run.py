@@ -23,8 +23,8 @@ from tests.conformance.suites import SUITES, Suite
 SUITE_TIMEOUT_S = 900.0
 TEST_TIMEOUT_S = 60
 """Some suites have tests that hang, also on etcd."""
-MAX_REPEATED = 10
-"""Limit of tests that run a second time, for each suite."""
+MAX_RETRIED = 10
+"""The maximum number of retried tests for each suite."""
 INSIDE = "--inside"
 """The first argument of the process that `run_once` starts in its own namespace."""
 
@@ -82,12 +82,12 @@ def run_suite(suite: Suite, kind: str, extra: list[str]) -> outcomes.Run:
     first = run_once(suite, kind, kind, extra)
     failed = [test for test, outcome in first.items() if outcome.word == "failed"]
     known = dict(suite.etcd_fails) | (dict(suite.reasons) if kind == "ours" else {})
-    repeated: dict[str, outcomes.Outcome] = {}
+    reruns: dict[str, outcomes.Outcome] = {}
     if suite.source != "npm":
         names = [name for name in (test.split("::")[-1] for test in failed) if name not in known]
-        for number, name in enumerate(names[:MAX_REPEATED]):
-            repeated |= run_once(suite, kind, f"{kind}-again-{number}", [*extra, "-k", name.split("[")[0]])
-    second = {test: repeated[test] for test in failed if test in repeated}
+        for number, name in enumerate(names[:MAX_RETRIED]):
+            reruns |= run_once(suite, kind, f"{kind}-again-{number}", [*extra, "-k", name.split("[")[0]])
+    second = {test: reruns[test] for test in failed if test in reruns}
     retried = tuple(test for test, outcome in second.items() if outcome.word == "passed")
     return outcomes.Run(kind, first | second, retried)
 

@@ -92,11 +92,11 @@ def _check_free(port: int) -> None:
         try:
             probe.bind(("127.0.0.1", port))
         except OSError as error:
-            raise RuntimeError(f"the suites need port {port}: end the program that listens there") from error
+            raise RuntimeError(f"the suites need port {port}: stop the process that listens there") from error
 
 
 def _wait(port: int, process: subprocess.Popen[bytes], log: Path) -> None:
-    """Waits until /health answers 200, which means that there is a leader."""
+    """Waits until /health returns 200, which means that there is a leader."""
     deadline = time.monotonic() + START_TIMEOUT_S
     while time.monotonic() < deadline and process.poll() is None:
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=2)

@@ -1,4 +1,4 @@
-"""The list of test suites: how each is installed and run, and which of its tests may fail.
+"""The conformance suites of etcd clients: how each is installed and run, and which of its tests may fail.
 
 The suites belong to the clients, and this repository contains no copy of them: `fetch.py` downloads them. Each has its
 own environment, because the clients need different versions of the same packages. For clients whose packages contain no

@@ -1,4 +1,4 @@
-"""Attacks on an `apiserver serve` process with TLS and RBAC: by anonymous clients, users without a role, and administrators."""
+"""Denial-of-service attacks on `apiserver serve` with TLS and RBAC, by anonymous, unprivileged and admin clients."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ CONNECT_TIMEOUT_S = 30
 CONFIGMAPS = "/api/v1/namespaces/default/configmaps"
 REVIEWS = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
 """Every authenticated user may create these objects."""
-DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 JSON, YAML = "application/json", "application/yaml"
 
 
@@ -180,7 +180,7 @@ def backtracking_patterns(target: Target) -> None:
         version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
         names = {"plural": plural, "singular": kind.lower(), "kind": kind}
         spec = {"group": "example.com", "scope": "Cluster", "names": names, "versions": [version]}
-        send(target, "POST", DEFINITIONS, [{"metadata": {"name": f"{plural}.example.com"}, "spec": spec}], ADMIN)
+        send(target, "POST", CRDS, [{"metadata": {"name": f"{plural}.example.com"}, "spec": spec}], ADMIN)
         time.sleep(0.5)
         thing = {"apiVersion": "example.com/v1", "kind": kind, "metadata": {"name": "a"}, "text": text}
         send(target, "POST", f"/apis/example.com/v1/{plural}", [thing], ADMIN)

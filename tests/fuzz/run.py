@@ -1,4 +1,4 @@
-"""Sends random requests to the API server: `python -m tests.fuzz.run --seconds 600`. Fails if a response has status 500 or above.
+"""Fuzzes the API server: `python -m tests.fuzz.run --seconds 600`. Fails on any 5xx response.
 
 schemathesis generates the requests from the server's own OpenAPI documents, one for each API version, and divides the
 time among them. For a failure it prints the request as a curl command.

@@ -1,4 +1,4 @@
-"""Attacks on a `kvcluster serve` process by a client without any rights, which builds its HTTP/2 frames itself."""
+"""Denial-of-service attacks on `kvcluster serve` by an unprivileged client that builds raw HTTP/2 frames."""
 
 from __future__ import annotations
 
@@ -190,7 +190,7 @@ def _open_greedy(target: Target) -> socket.socket:
 
 
 def watches_on_many_connections(target: Target) -> None:
-    """1,000 connections that watch all keys and never read, while somebody puts large values."""
+    """1,000 connections that watch all keys and never read, while another client puts large values."""
     create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"\0", range_end=b"\0")).SerializeToString()
     message = b"\0" + len(create).to_bytes(4, "big") + create
     with ExitStack() as stack:

@@ -3,11 +3,11 @@
 import { Component, html } from './lib/html.js'
 import { problemOf } from './picture.js'
 
-const LEGEND = { ready: 'ready', waiting: 'waiting', problem: 'failing' } // by the mark of a pod; others are done or ending
+const LEGEND = { ready: 'ready', waiting: 'waiting', problem: 'failing' } // by the mark of a pod; others are done or terminating
 const { format } = new Intl.NumberFormat('en')
 const count = (number, what) => `${format(number)} ${what}${number === 1 ? '' : 's'}`
 
-// Draws itself again only if something in it has changed.
+// Re-renders only if its props have changed.
 class Square extends Component {
   shouldComponentUpdate(next) {
     return Object.keys(next).some((name) => next[name] !== this.props[name])

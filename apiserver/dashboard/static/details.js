@@ -1,6 +1,6 @@
-// Everything about one object or part: what it is, what was done with it, and what can be done.
+// The detail view of one object or component: its description, history and actions.
 
-import { ask, readLines } from './server.js'
+import { request, readLines } from './server.js'
 import { Component, html } from './lib/html.js'
 
 const MAX_LOG_CHARS = 200_000
@@ -8,8 +8,8 @@ const MAX_LOG_CHARS = 200_000
 const Cell = ({ cell }) => html`<td>${cell.key ? html`<button data-key=${cell.key}>${cell.text}</button>` : cell}</td>`
 const Rows = ({ rows }) => (rows.length ? html`<table><tbody>${rows.map((row) => html`<tr>${row.map((cell) => html`<${Cell} cell=${cell} />`)}</tr>`)}</tbody></table>` : html`<p>There are none.</p>`)
 
-// id: the key of the object or part. object: what the picture shows of it; when that changes, the details are read again.
-// onOpen: gets the click on another object.
+// id: the key of the object or component. object: its view model; the details are reloaded when it changes.
+// onOpen: handles a click on another object.
 export class Details extends Component {
   state = { facts: [], sections: {}, actions: [], section: 'Events', log: '', message: '' }
 
@@ -28,7 +28,7 @@ export class Details extends Component {
 
   async load() {
     try {
-      this.setState(await ask(`details?key=${encodeURIComponent(this.props.id)}`))
+      this.setState(await request(`details?key=${encodeURIComponent(this.props.id)}`))
     } catch ({ message }) {
       this.setState({ message })
     }
@@ -36,7 +36,7 @@ export class Details extends Component {
 
   async act({ label, command }) {
     try {
-      await ask('act', { key: this.props.id, label })
+      await request('act', { key: this.props.id, label })
       this.setState({ message: `Done: ${command}` })
       this.load()
     } catch ({ message }) {

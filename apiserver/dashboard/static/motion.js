@@ -1,6 +1,6 @@
-// A change travels through the picture: from its author to the API server, to the store, and to those who wait for it.
+// Animates a change's path through the diagram: from its author to the API server, the store, and the watchers.
 
-import { NODE_PARTS } from './picture.js'
+import { NODE_COMPONENTS } from './picture.js'
 
 const MAX_MOVING = 12
 const MAX_TARGETS = 50
@@ -9,20 +9,20 @@ const GLOW_MS = 900
 const still = matchMedia('(prefers-reduced-motion: reduce)')
 let moving = 0
 
-// The places of a part or object in the picture, and among the workloads and Services. "proxy/*" is on all nodes. If a node is
-// drawn without its parts, their place is the node.
+// The elements of a component or object in the diagram, and among the workloads and Services. "proxy/*" is on all nodes. If a node is
+// drawn without its components, the node stands in for them.
 function find(key) {
   const named = key.endsWith('*') ? `[data-key^="${key.slice(0, -1)}"]` : `[data-key="${CSS.escape(key)}"]`
   const places = [...document.querySelectorAll(`.picture ${named}, .chips ${named}`)].slice(0, MAX_TARGETS)
   const [part, node] = key.split('/')
-  return places.length || !(part in NODE_PARTS) || node === '*' ? places : find(`Node/${node}`)
+  return places.length || !(part in NODE_COMPONENTS) || node === '*' ? places : find(`Node/${node}`)
 }
 
-// The ring is a part of its target, so that it stays there.
+// The ring is a shadow of its target, so that it moves with it.
 const glow = (place, delay) => place.animate(
   { boxShadow: ['0 0 0 0 var(--accent)', '0 0 0 0.25rem var(--accent)', '0 0 0 0.25rem var(--accent)', '0 0 0 0 transparent'] }, { duration: GLOW_MS, delay })
 
-// Where a dot begins or ends: at the middle of a part; at the API server, where the line from the other part meets it.
+// Where a dot begins or ends: at the center of a component; at the API server, where the other component's line meets it.
 function pointOf(place, other) {
   const [{ left, top, bottom, width, height }, end] = [place, other].map((each) => each.getBoundingClientRect())
   return place.matches('.server') ? [end.left + end.width / 2, end.top < top ? top : bottom] : [left + width / 2, top + height / 2]

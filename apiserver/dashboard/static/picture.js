@@ -1,4 +1,4 @@
-// The picture: the control plane around the API server, and the nodes with what runs on them. Each part is also a row of tables.js.
+// The diagram: the control plane around the API server, and the nodes with their pods. tables.js shows the same data.
 
 import { Component, html } from './lib/html.js'
 import { Crowd } from './crowd.js'
@@ -9,7 +9,7 @@ const MAX_NAMED_PODS = 8 // of each node; if there are more, or many nodes, pods
 const MANY_NODES = 9
 const CROWD = { nodes: 100, pods: 1000 } // if there are more of either, crowd.js draws them
 const MAX_WAITING = 100
-export const NODE_PARTS = { kubelet: 'kubelet', proxy: 'kube-proxy', runtime: 'runtime' }
+export const NODE_COMPONENTS = { kubelet: 'kubelet', proxy: 'kube-proxy', runtime: 'runtime' }
 export const WORKLOADS = ['Deployment', 'StatefulSet', 'DaemonSet', 'Job', 'CronJob', 'ReplicaSet', 'ReplicationController']
 
 // Pods of one workload have the same colour, whatever their names are.
@@ -24,7 +24,7 @@ export const problemOf = ({ state }, stopped) => [state.replace(/^Ready,?/, ''),
 
 const isOld = (pod, workload) => Boolean(pod.version && workload?.version && pod.version !== workload.version)
 
-// What is behind the name of the workload.
+// The suffix of a pod's name after its workload's name.
 const endOf = (name, workload) => (workload && name.startsWith(`${workload.name}-`) ? name.split('-').at(-1) : '')
 
 function Pod({ id, pod, workload, isNamed, isDim }) {
@@ -36,7 +36,7 @@ function Pod({ id, pod, workload, isNamed, isDim }) {
     ${isNamed && html`<span>${end ? html`<b>${workload.name}</b> ${end}` : html`<b>${pod.name}</b>`}</span><small>${notes}</small>`}</button></li>`
 }
 
-// Draws itself again only if something in it has changed.
+// Re-renders only if its props have changed.
 class Pods extends Component {
   shouldComponentUpdate({ pods, isNamed, lit }) {
     const { props } = this
@@ -64,7 +64,7 @@ function NodeBox({ id, node, stopped, pods, isNamed, lit }) {
   return html`<section class=${`node ${problem ? 'lost' : ''}`} aria-label=${`node ${name}${problem && `, ${problem}`}, ${pods.length} pods`}>
     <h3><button data-key=${id}>${name}</button>${problem && html`<em>${problem}</em>`}
       <span class="bars"><${Bar} label="CPU" value=${sum(pods, 'cpu')} all=${node.cpu} /><${Bar} label="memory" value=${sum(pods, 'memory')} all=${node.memory} /></span></h3>
-    <div class="agents">${Object.entries(NODE_PARTS).map(([part, title]) =>
+    <div class="agents">${Object.entries(NODE_COMPONENTS).map(([part, title]) =>
       html`<button class="part" data-key=${`${part}/${name}`} tabindex="-1" title=${title} aria-label=${`${title} of ${name}`}>${title}</button>`)}</div>
     ${devices.length > 0 && html`<p title=${devices.join(', ')}>${devices.length} ${devices.length > 1 ? 'devices' : 'device'} in use</p>`}
     <${Pods} pods=${pods} isNamed=${isNamed} lit=${lit} />
@@ -79,7 +79,7 @@ function Store({ members = [] }) {
   </div>`
 }
 
-// change: what passes just now.
+// change: the change that is currently shown.
 function ControlPlane({ store: { members, stopped = {} }, change }) {
   return html`<section class="plane" aria-label="control plane">
     <${Part} part="client" title="You" />
@@ -108,12 +108,12 @@ export class Picture extends Component {
     event.preventDefault()
   }
 
-  render({ story, change, lit }) {
-    const { store } = story
-    const pods = story.list('Pod').map(([id, pod]) => [id, pod, story.find(pod.workload)])
+  render({ timeline, change, lit }) {
+    const { store } = timeline
+    const pods = timeline.list('Pod').map(([id, pod]) => [id, pod, timeline.find(pod.workload)])
     const byNode = Map.groupBy(pods, ([, pod]) => pod.node)
-    const known = story.list('Node')
-    // People who may see pods, but not the nodes, see their names.
+    const known = timeline.list('Node')
+    // Users who may list pods but not nodes see only the node names.
     const nodes = known.length ? known : [...byNode.keys()].filter(Boolean).sort().map((name) => [`Node/${name}`, { name, state: 'Ready' }])
     const isMany = nodes.length > MANY_NODES
     const isCrowd = nodes.length > CROWD.nodes || pods.length > CROWD.pods

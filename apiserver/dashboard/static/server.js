@@ -1,4 +1,4 @@
-// Questions to the server of this page (apiserver/dashboard/server.py). Its address is a secret that the page's own URL has.
+// Requests to the dashboard's backend (apiserver/dashboard/server.py). Paths are relative to the capability URL.
 
 async function send(path, options) {
   const response = await fetch(path, options)
@@ -7,13 +7,13 @@ async function send(path, options) {
   throw Object.assign(new Error(message), { status: response.status })
 }
 
-// Returns the decoded answer. Throws an Error with the server's message and `status`. body: makes it a POST.
-export async function ask(path, body) {
+// Returns the decoded response. Throws an Error with the server's message and `status`. body: makes it a POST.
+export async function request(path, body) {
   const options = body && { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) }
   return (await send(path, options)).json()
 }
 
-// Calls onLine with each line of an answer that may go on for hours, until `signal` ends it. Throws the same errors.
+// Calls onLine with each line of a long-running response, until `signal` aborts it. Throws the same errors.
 export async function readLines(path, onLine, signal) {
   const { body } = await send(path, { signal })
   let rest = ''

@@ -1,11 +1,11 @@
-// The picture as tables, for screen readers and for everybody who prefers them.
+// The diagram's data as tables, for screen readers and for users who prefer them.
 
 import { html } from './lib/html.js'
 import { WORKLOADS } from './picture.js'
 
 const MAX_ROWS = 500
 
-// Of many, those come first that need somebody's attention.
+// If the list is truncated, rows with problems come first.
 const choose = (list, isFine) => (list.length > MAX_ROWS ? [...list.filter((each) => !isFine(each)), ...list.filter(isFine)] : list)
 
 function Table({ title, columns, rows }) {
@@ -17,18 +17,18 @@ function Table({ title, columns, rows }) {
   </table>`
 }
 
-export function Tables({ story }) {
-  const pods = story.list('Pod')
+export function Tables({ timeline }) {
+  const pods = timeline.list('Pod')
   const byNode = Map.groupBy(pods, ([, pod]) => pod.node)
-  const { members = [] } = story.store
+  const { members = [] } = timeline.store
   return html`<div class="tables">
     ${members.length > 0 && html`<${Table} title="Members of the store" columns=${['name', 'role', 'revision', 'behind']}
       rows=${members.map(({ name, role, revision, lag }) => [name, name, role, revision, lag])} />`}
     <${Table} title="Nodes" columns=${['name', 'status', 'pods']}
-      rows=${choose(story.list('Node'), ([, { state }]) => state === 'Ready').map(([key, { name, state }]) => [key, name, state, byNode.get(name)?.length || 0])} />
+      rows=${choose(timeline.list('Node'), ([, { state }]) => state === 'Ready').map(([key, { name, state }]) => [key, name, state, byNode.get(name)?.length || 0])} />
     <${Table} title="Workloads" columns=${['name', 'kind', 'ready']}
-      rows=${WORKLOADS.flatMap((kind) => story.list(kind).map(([key, { name, count }]) => [key, name, kind, count]))} />
-    <${Table} title="Services" columns=${['name', 'ready pods']} rows=${story.list('Service').map(([key, { name, count }]) => [key, name, count])} />
+      rows=${WORKLOADS.flatMap((kind) => timeline.list(kind).map(([key, { name, count }]) => [key, name, kind, count]))} />
+    <${Table} title="Services" columns=${['name', 'ready pods']} rows=${timeline.list('Service').map(([key, { name, count }]) => [key, name, count])} />
     <${Table} title="Pods" columns=${['name', 'namespace', 'ready', 'status', 'restarts', 'node']}
       rows=${choose(pods, ([, { mark }]) => mark === 'ready').map(([key, pod]) => [key, pod.name, pod.namespace, pod.ready, pod.state, pod.restarts, pod.node])} />
   </div>`

@@ -69,10 +69,10 @@ test('apply with a conflict', async () => {
 
 test('custom resources', async () => {
   const extensions = config.makeApiClient(k8s.ApiextensionsV1Api);
-  const definition = JSON.parse(process.env.SHIRT);
-  const size = definition.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties.size;
+  const crd = JSON.parse(process.env.SHIRT);
+  const size = crd.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties.size;
   size._default = size.default; // the client sends `_default` as `default`, and leaves `default` out
-  await extensions.createCustomResourceDefinition({ body: definition });
+  await extensions.createCustomResourceDefinition({ body: crd });
   const established = (object) => (object.status?.conditions ?? []).some((each) => each.type === 'Established');
   const watch = new k8s.Watch(config);
   let request;

@@ -1,4 +1,4 @@
-"""What the tests of client libraries share: a cluster with TLS and RBAC, an API server that can be restarted, and objects.
+"""Fixtures for the client library tests: a cluster with TLS and RBAC, a restartable API server, and objects.
 
 The tests of each library cover the same features, in the style of the library: objects and patches, server-side apply
 with a conflict, watches, watches after a restart (status 410), custom resources, and logs.
@@ -21,7 +21,7 @@ from tests.acceptance.script import MANIFESTS
 from tests.ports import free_ports
 
 SHIRT = yaml.safe_load((MANIFESTS / "shirt.yaml").read_text())
-"""The definition of a custom resource."""
+"""A CRD."""
 
 
 def config_map(name: str, **data: str) -> dict:

@@ -1,4 +1,4 @@
-"""The client library kr8s."""
+"""End-to-end tests with the client library kr8s."""
 
 from __future__ import annotations
 
@@ -74,12 +74,12 @@ async def test_a_watch_after_a_restart_reports_missed_objects(server):
 
 
 async def test_custom_resources(api):
-    definition = await CustomResourceDefinition(SHIRT, api=api)
-    await definition.create()
+    crd = await CustomResourceDefinition(SHIRT, api=api)
+    await crd.create()
     async with asyncio.timeout(WAIT_S):
-        while definition.status.conditions is None:  # as the server first writes it, which kr8s's `wait` cannot read
-            await definition.refresh()
-        await definition.wait("condition=Established")
+        while crd.status.conditions is None:  # as the server first writes it, which kr8s's `wait` cannot read
+            await crd.refresh()
+        await crd.wait("condition=Established")
     Shirt = new_class("Shirt", "stable.example.com/v1", asyncio=True, namespaced=True)  # noqa: N806
     made = await Shirt(shirt("a", colour="blue"), api=api)
     await made.create()

@@ -1,4 +1,4 @@
-"""The client library `kubernetes`, the official Python client."""
+"""End-to-end tests with `kubernetes`, the official Python client."""
 
 from __future__ import annotations
 
@@ -164,8 +164,8 @@ def test_custom_resources(api):
     extensions = kubernetes.client.ApiextensionsV1Api(api)
     extensions.create_custom_resource_definition(SHIRT)
 
-    def is_established(definition: kubernetes.client.V1CustomResourceDefinition) -> bool:
-        conditions = definition.status.conditions or []
+    def is_established(crd: kubernetes.client.V1CustomResourceDefinition) -> bool:
+        conditions = crd.status.conditions or []
         return any(each.type == "Established" and each.status == "True" for each in conditions)
 
     watch_until(is_established, extensions.list_custom_resource_definition)

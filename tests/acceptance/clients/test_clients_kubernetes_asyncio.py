@@ -1,4 +1,4 @@
-"""The client library `kubernetes_asyncio`, the asyncio version of the official Python client."""
+"""End-to-end tests with `kubernetes_asyncio`, the asyncio version of the official Python client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client library lightkube."""
+"""End-to-end tests with the client library lightkube."""
 
 from __future__ import annotations
 

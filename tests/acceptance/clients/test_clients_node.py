@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.clients.conftest import SHIRT
-from tests.processes import find_program
+from tests.processes import find_binary
 from tests.waiting import WAIT_S
 
 TESTS = Path(__file__).parent / "client_node.test.mjs"
@@ -20,8 +20,8 @@ MODULES = Path(sys.prefix) / "node"
 
 
 def run_tests(kubeconfig: str, home: Path, *flags: str) -> None:
-    """flags: of `node --test`."""
-    node = find_program("node")
+    """Runs `node --test` with these flags."""
+    node = find_binary("node")
     if node is None or not (MODULES / "node_modules" / "@kubernetes" / "client-node").is_dir():
         pytest.skip("node or @kubernetes/client-node is missing; `make test` installs the package if there is npm")
     environment = {

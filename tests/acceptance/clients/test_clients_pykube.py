@@ -1,4 +1,4 @@
-"""The client library pykube-ng."""
+"""End-to-end tests with the client library pykube-ng."""
 
 from __future__ import annotations
 

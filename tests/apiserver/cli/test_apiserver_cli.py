@@ -24,7 +24,7 @@ from kvcluster.cluster import is_alive
 from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair
 from tests.apiserver.cli.processes import ROOT, start
 from tests.ports import free_ports
-from tests.processes import find_program
+from tests.processes import find_binary
 from tests.waiting import WAIT_S
 
 WEB = str(ROOT / "examples/web.yaml")
@@ -55,7 +55,7 @@ async def run_printed_etcdctl(lines: list[str]) -> str:
     ((_, *arguments),) = [line.split() for line in lines if line.strip().startswith("etcdctl")]
     environment = {"PATH": os.environ["PATH"], "ETCDCTL_DIAL_TIMEOUT": "60s", "ETCDCTL_COMMAND_TIMEOUT": "60s"}
     process = await asyncio.create_subprocess_exec(
-        find_program("etcdctl") or "etcdctl", *arguments, env=environment,
+        find_binary("etcdctl") or "etcdctl", *arguments, env=environment,
         stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
     )  # fmt: skip
     printed, _ = await process.communicate()
@@ -111,7 +111,7 @@ async def test_up_names_pods_that_do_not_start_and_keeps_the_cluster(tmp_path: P
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="pods need namespaces")
-async def test_up_says_why_a_cluster_that_runs_programs_needs_a_certificate(tmp_path: Path):
+async def test_up_says_why_a_cluster_with_real_nodes_needs_a_certificate(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1", "--runtime", "process") as (_, lines):
         assert "clients need the kubeconfig's certificate (HTTPS and RBAC)" in "".join(lines)
 
@@ -151,7 +151,7 @@ def children_of(pid: int) -> list[int]:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-async def test_killing_up_ends_its_processes(tmp_path: Path):
+async def test_killing_up_stops_its_processes(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1", "--processes") as (process, _):
         children = children_of(process.pid)
         assert len(children) == 5, "expected: store, API server, scheduler, controllers, nodes"
@@ -183,7 +183,7 @@ async def test_up_can_use_tls_and_rbac(tmp_path: Path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-async def test_ctrl_c_also_ends_processes_that_do_not_respond(tmp_path: Path):
+async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
     async with up(tmp_path, *SECURE, "--processes", "--members", "3") as (process, lines):
         await check_secure(tmp_path, lines)
         assert "".join(lines).count("follower") == 2

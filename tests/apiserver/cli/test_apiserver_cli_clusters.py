@@ -1,4 +1,4 @@
-"""Which cluster a command is for, if the user does not name one."""
+"""How a command finds its cluster without --kubeconfig."""
 
 from __future__ import annotations
 

@@ -65,7 +65,7 @@ async def test_a_container_runs_without_a_cluster(tmp_path):
 
 
 def test_a_port_has_two_numbers(run, monkeypatch):
-    monkeypatch.setenv("PATH", "/nowhere")  # what is wrong in the command is said before what is missing on the machine
+    monkeypatch.setenv("PATH", "/nowhere")  # usage errors are reported before missing binaries
     code, lines = run("run", "-p", "80", "web:1")
     assert (code, lines[-1]) == (2, 'Error: Invalid value: "80"; expected for example 8080:80')
 

@@ -19,14 +19,14 @@ SETTINGS = settings_of(ApiServerConfig)
 def read(*arguments: str) -> ApiServerConfig:
     """The configuration that a command with these flags gets."""
     found: list[ApiServerConfig] = []
-    program = typer.Typer()
+    cli = typer.Typer()
 
-    @program.command()
+    @cli.command()
     @with_flags
     def show(config: ApiServerConfig) -> None:
         found.append(config)
 
-    run = CliRunner().invoke(program, arguments)
+    run = CliRunner().invoke(cli, arguments)
     assert run.exit_code == 0, run.stderr
     return found[0]
 

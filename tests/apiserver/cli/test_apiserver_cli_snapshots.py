@@ -1,4 +1,4 @@
-"""`apiserver up --from-snapshot` opens the backup of a real cluster's etcd.
+"""`apiserver up --from-snapshot` restores the etcd snapshot of a real cluster.
 
 The objects are stored as kube-apiserver stores them: built-in kinds in protobuf, custom resources in JSON.
 """
@@ -17,7 +17,7 @@ from apiserver.objects.protobuf import encode_object
 from kvcluster.client.sync import connect
 from tests.apiserver.cli.processes import start
 from tests.apiserver.cli.test_apiserver_cli import up
-from tests.processes import find_program, kubectl_command, run_etcd
+from tests.processes import find_binary, kubectl_command, run_etcd
 from tests.waiting import WAIT_S
 
 DEAD_SINCE = "2024-05-01T10:00:00Z"
@@ -72,7 +72,7 @@ LEASE = {
     "metadata": metadata("worker-1", "kube-node-lease"),
     "spec": {"holderIdentity": "worker-1", "leaseDurationSeconds": 40, "renewTime": "2024-05-01T10:00:00.000000Z"},
 }
-DEFINITION = {
+CRD = {
     "apiVersion": "apiextensions.k8s.io/v1",
     "kind": "CustomResourceDefinition",
     "metadata": {"name": "shops.example.com", "uid": "uid-shops", "creationTimestamp": DEAD_SINCE},
@@ -101,7 +101,7 @@ STORED = {
     "events/shop/web-1.17": encode_object("core.v1.Event", EVENT),
     "leases/kube-node-lease/worker-1": encode_object("coordination.v1.Lease", LEASE),
     "apiextensions.k8s.io/customresourcedefinitions/shops.example.com": encode_object(
-        "apiextensions.v1.CustomResourceDefinition", DEFINITION
+        "apiextensions.v1.CustomResourceDefinition", CRD
     ),
     "example.com/shops/shop/corner": b'{"apiVersion":"example.com/v1","kind":"Shop","metadata":{"name":"corner",'
     b'"namespace":"shop","uid":"uid-corner","creationTimestamp":"2024-05-01T10:00:00Z"},"spec":{"size":3}}',
@@ -119,7 +119,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
         with connect(url, timeout_s=WAIT_S) as store:
             for key, value in STORED.items():
                 store.put(f"/registry/{key}".encode(), value)
-        subprocess.run([find_program("etcdctl") or "", "--endpoints", url, "snapshot", "save", file], check=True)
+        subprocess.run([find_binary("etcdctl") or "", "--endpoints", url, "snapshot", "save", file], check=True)
     return file
 
 

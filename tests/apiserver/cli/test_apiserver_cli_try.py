@@ -1,4 +1,4 @@
-"""`apiserver try`: what it prints for the example of docs/try.md, and for other mistakes."""
+"""`apiserver try`: its findings for the documented example, and for other faulty manifests."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def snippets(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.M | re.S)
 
 
-async def test_the_example_of_the_page(tmp_path: Path):
+async def test_the_documented_example(tmp_path: Path):
     (tmp_path / "deploy").mkdir()
     for name, text in zip(re.findall(r"`(deploy/\w+\.yaml)`", PAGE), snippets("yaml"), strict=False):
         (tmp_path / name).write_text(text)
@@ -154,7 +154,7 @@ spec: {volumes: [{name: tls, secret: {secretName: web-tls}}], containers: [{name
 """
 
 
-async def test_missing_objects_are_mistakes_unless_a_program_makes_them(tmp_path: Path):
+async def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(INCOMPLETE)
     code, out, _ = await run(tmp_path, "all.yaml")
     assert code == 1
@@ -172,7 +172,7 @@ async def test_missing_objects_are_mistakes_unless_a_program_makes_them(tmp_path
         "warning: pod/web (all.yaml)",
         '    ContainerCreating: MountVolume.SetUp failed for volume "tls" : secret "web-tls" not found; '
         "job/keys (all.yaml) may create it",
-        "2 objects: all are accepted, and some wait for other programs",
+        "2 objects: all are accepted, and some wait for other controllers",
     ]
 
 

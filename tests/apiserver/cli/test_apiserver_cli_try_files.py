@@ -1,4 +1,4 @@
-"""What `apiserver try` takes, which is what `kubectl apply` takes, and the formats of its result."""
+"""The inputs of `apiserver try`, which are those of `kubectl apply`, and its output formats."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from tests.apiserver.cli.processes import start
-from tests.processes import find_program
+from tests.processes import find_binary
 
 READY = "all are accepted and ready"
 MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\n"
@@ -44,8 +44,8 @@ async def test_standard_input_and_several_files_are_tried_together(tmp_path: Pat
     assert await run(tmp_path, "-") == (2, "apiserver: standard input: there are no manifests\n")
 
 
-@pytest.mark.skipif(not find_program("kubectl"), reason="kubectl is not installed")
-async def test_kustomizations_are_built_unless_they_are_parts_of_others(tmp_path: Path):
+@pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
+async def test_kustomizations_are_built_unless_others_include_them(tmp_path: Path):
     write(tmp_path / "base", map="kind: broken", kustomization="resources: [map.yaml]")
     write(tmp_path / "shop", kustomization="{resources: [../base], namePrefix: shop-}")
     write(tmp_path / "more", map=MAP % "c")

@@ -9,6 +9,6 @@ from apiserver.cluster import LocalCluster
 
 @pytest.fixture
 def kube(running: LocalCluster) -> LocalCluster:
-    """The cluster `running` of the test module, in its first state."""
+    """The test module's cluster `running`, reset to its baseline."""
     running.reset()
     return running

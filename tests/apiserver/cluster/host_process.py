@@ -42,7 +42,7 @@ def count_objects() -> int:
 
 
 def resident_bytes() -> int:
-    """Does not call the garbage collector: programs do not, either."""
+    """Does not run the garbage collector, because applications do not either."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
 
 

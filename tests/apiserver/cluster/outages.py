@@ -1,4 +1,4 @@
-"""Long faults of the components and of the store. Each is a context manager that lasts as long as the fault."""
+"""Outages of the components and of the store. Each is a context manager that lasts as long as the outage."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ USER_AGENTS = {"scheduler": "kube-scheduler", "controllers": "kube-controller-ma
 @asynccontextmanager
 async def failing(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     """New requests fail, but open watches continue."""
-    with cluster.traffic.faults.fail(503, user_agent=user_agent):
+    with cluster.fault_injector.faults.fail(503, user_agent=user_agent):
         yield
 
 
 @asynccontextmanager
 async def unreachable(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     async with failing(user_agent, cluster):
-        cluster.traffic.faults.drop_watches(user_agent=user_agent)
+        cluster.fault_injector.faults.drop_watches(user_agent=user_agent)
         yield
 
 
 @asynccontextmanager
 async def paused(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     """Requests and events arrive when the fault ends, however outdated they are then."""
-    faults = cluster.traffic.faults
+    faults = cluster.fault_injector.faults
     with faults.hang(user_agent=user_agent), faults.hold_events(user_agent=user_agent):
         yield
 

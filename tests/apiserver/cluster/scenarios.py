@@ -1,4 +1,4 @@
-"""What users do with a cluster: a dozen scenarios that a test can repeat under other conditions.
+"""End-to-end scenarios that the chaos tests replay under injected faults.
 
 A scenario gets a World with a manual clock and two nodes with eight GPUs each. It returns when its goal is reached.
 """
@@ -31,7 +31,7 @@ spec:
 
 
 class World:
-    """A cluster in its first state, and its time."""
+    """A cluster at its baseline, and its clock."""
 
     def __init__(self, cluster: AsyncLocalCluster) -> None:
         self.cluster = cluster
@@ -217,7 +217,7 @@ async def custom_resource(world: World) -> None:
     await world.delete("example.com/v1/sites", "home")
     await world.until("configmap/page", lambda page: not page)
     await world.delete("apiextensions.k8s.io/v1/customresourcedefinitions", "sites.example.com", None)
-    await world.until("customresourcedefinition/sites.example.com", lambda definition: not definition)
+    await world.until("customresourcedefinition/sites.example.com", lambda crd: not crd)
 
 
 async def lost_node(world: World) -> None:
@@ -232,7 +232,7 @@ async def lost_node(world: World) -> None:
 
 
 async def namespace(world: World) -> None:
-    """It ends with all that it contains."""
+    """A namespace is deleted with all its contents."""
     await world.apply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
     await world.apply(DEPLOYMENT, "shop")
     await world.apply("{apiVersion: v1, kind: Secret, metadata: {name: login}}", "shop")
@@ -243,7 +243,7 @@ async def namespace(world: World) -> None:
 
 
 async def deletion(world: World) -> None:
-    """A Deployment ends after its pods, and with its Service and its disruption budget nothing is left."""
+    """A Deployment is deleted after its pods; then its Service and PDB are deleted, and nothing is left."""
     await world.apply(
         DEPLOYMENT
         + """
@@ -266,7 +266,7 @@ spec: {minAvailable: 2, selector: {matchLabels: {app: web}}}
 
 
 async def full_cluster(world: World) -> None:
-    """A pod that fits nowhere says so, and runs as soon as there is a node for it."""
+    """An unschedulable pod reports that, and runs as soon as there is a node for it."""
     await world.apply("""
         apiVersion: v1
         kind: Pod
@@ -303,7 +303,7 @@ async def devices(world: World) -> None:
 
 
 async def volume(world: World) -> None:
-    """A claim that is deleted stays until its pod has ended. Then its volume is deleted, too."""
+    """A deleted PVC stays until its pod has terminated. Then its PersistentVolume is deleted, too."""
     await world.apply("""
         apiVersion: v1
         kind: PersistentVolumeClaim
@@ -343,7 +343,7 @@ async def autoscaling(world: World) -> None:
 
 
 async def taint(world: World) -> None:
-    """Pods leave a node with the effect NoExecute; one tolerates it for a minute."""
+    """A NoExecute taint evicts the pods of a node; one tolerates it for a minute."""
     await world.apply(
         DEPLOYMENT
         + """
@@ -366,8 +366,8 @@ spec:
     )
 
 
-async def restarted_parts(world: World) -> None:
-    """Scheduler and controllers end while there is work, and begin again."""
+async def restarted_components(world: World) -> None:
+    """The scheduler and the controllers are killed while they have work, and restarted."""
     for name in ("scheduler", "controllers"):
         world.cluster.components.kill_one(name)
     await world.apply(DEPLOYMENT)
@@ -381,5 +381,5 @@ Scenario = Callable[[World], Awaitable[None]]
 
 SCENARIOS: tuple[Scenario, ...] = (
     rollout, scaling, job, cron_job, stateful_set, daemon_set, preemption, custom_resource, lost_node, namespace, deletion,
-    full_cluster, devices, volume, autoscaling, taint, restarted_parts,
+    full_cluster, devices, volume, autoscaling, taint, restarted_components,
 )  # fmt: skip

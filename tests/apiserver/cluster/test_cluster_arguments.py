@@ -1,4 +1,4 @@
-"""The arguments of LocalCluster, Cluster, their methods and marks: editors know them, and mistakes are explained.
+"""The arguments of LocalCluster, Cluster, their methods and markers are typed, and mistakes are explained.
 
 mypy checks this file, too (`make lint`). It reports a `type: ignore` that it does not need, so it must find every mistake here.
 """
@@ -14,18 +14,18 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from apiserver.pytest_plugin import mark_etcd, mark_kube
-from apiserver.server.fault_injection import FaultRule, Journal
+from apiserver.server.fault_injection import FaultRule, RequestLog
 from kvcluster import AsyncCluster, Cluster
 
 
 def says(function: Callable[[], object], text: str) -> bool:
-    """Whether a call fails with exactly this text."""
+    """Whether a call fails with exactly this message."""
     with pytest.raises(TypeError) as caught:
         function()
     return str(caught.value) == text
 
 
-def test_a_front_end_shows_the_arguments_of_its_inner_class() -> None:
+def test_a_sync_facade_shows_the_arguments_of_its_inner_class() -> None:
     for front, inner in ((LocalCluster, AsyncLocalCluster), (Cluster, AsyncCluster)):
         assert inspect.signature(front) == inspect.signature(inner)
         assert inspect.getdoc(front.__init__) == inspect.getdoc(inner.__init__)
@@ -68,7 +68,7 @@ async def test_the_methods_for_coroutines_have_the_same_arguments() -> None:
             await kube.aio.wait("pod/web", timeout=3)  # type: ignore[call-arg]
 
 
-def test_marks_for_editors_are_those_of_pytest() -> None:
+def test_typed_markers_are_those_of_pytest() -> None:
     assert mark_kube(nodes=3, time="manual") == pytest.mark.kube(nodes=3, time="manual")
     assert mark_etcd(members=3) == pytest.mark.etcd(members=3)
     assert mark_kube(node=3).kwargs == {"node": 3}  # type: ignore[call-arg]
@@ -76,7 +76,7 @@ def test_marks_for_editors_are_those_of_pytest() -> None:
 
 @pytest.mark.parametrize(
     ("handle", "inner"),
-    [(Fault, FaultRule), (Rule, PodRule), (Pods, PodSelection), (Node, NodeHandle), (Device, DeviceHandle), (Requests, Journal)],
+    [(Fault, FaultRule), (Rule, PodRule), (Pods, PodSelection), (Node, NodeHandle), (Device, DeviceHandle), (Requests, RequestLog)],
 )  # fmt: skip
 def test_a_handle_has_all_methods_for_tests(handle: type, inner: type) -> None:
     methods = {name for name, _ in inspect.getmembers(inner, inspect.isfunction) if name[0] != "_"}

@@ -1,4 +1,4 @@
-"""Credentials that controllers issue: certificates for signing requests, and tokens in Secrets."""
+"""Credentials that controllers issue: certificates for CSRs, and service account tokens in Secrets."""
 
 from __future__ import annotations
 

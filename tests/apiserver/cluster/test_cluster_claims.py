@@ -1,4 +1,4 @@
-"""Workloads that use devices, in a whole cluster: scheduler, controllers and simulated nodes with eight GPUs each."""
+"""Workloads with ResourceClaims (DRA) in a whole cluster, whose simulated nodes have eight GPUs each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breaking and mending a running cluster over HTTP, as its page and `apiserver kill` do."""
+"""The control API: fault injection and recovery over HTTP, as the dashboard and `apiserver kill` use it."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ def running() -> Iterator[LocalCluster]:
         yield cluster
 
 
-def ask(url: str, path: str, body: Any = None, method: str = "POST", **headers: str) -> tuple[int, Any]:
-    """The status and the decoded body of the answer."""
+def send(url: str, path: str, body: Any = None, method: str = "POST", **headers: str) -> tuple[int, Any]:
+    """Returns the status and the decoded body of the response."""
     data = None if body is None else json.dumps(body).encode()
     try:
         with urlopen(Request(f"{url}/kvcluster/{path}", data, headers, method=method), timeout=WAIT_S) as response:
@@ -42,69 +42,69 @@ def pod(name: str) -> dict[str, Any]:
 
 
 def roles(url: str) -> dict[str, str]:
-    return {member["name"]: member["role"] for member in ask(url, "members", method="GET")[1]["members"]}
+    return {member["name"]: member["role"] for member in send(url, "members", method="GET")[1]["members"]}
 
 
 @pytest.mark.parametrize("verb", ["kill", "pause"])
 def test_without_a_scheduler_pods_wait(kube: LocalCluster, verb: str):
-    assert ask(kube.url, f"scheduler/{verb}") == (200, {})
+    assert send(kube.url, f"scheduler/{verb}") == (200, {})
     kube.apply(pod("waits"))
     kube.settle()
     assert "nodeName" not in kube.get("pod/waits")["spec"]
-    assert ask(kube.url, "scheduler/start") == (200, {})
+    assert send(kube.url, "scheduler/start") == (200, {})
     kube.wait("pod/waits", "Running")
-    assert ask(kube.url, "scheduler/start") == (400, "scheduler is running")
+    assert send(kube.url, "scheduler/start") == (400, "scheduler is running")
 
 
 def test_a_killed_node_is_noticed_and_comes_back(kube: LocalCluster):
-    assert ask(kube.url, "node-1/kill") == (200, {})
-    assert ask(kube.url, "advance", {"seconds": 60}) == (200, {})
+    assert send(kube.url, "node-1/kill") == (200, {})
+    assert send(kube.url, "advance", {"seconds": 60}) == (200, {})
     kube.wait("node/node-1", "Ready=Unknown")
-    assert ask(kube.url, "node-1/start") == (200, {})
+    assert send(kube.url, "node-1/start") == (200, {})
     kube.wait("node/node-1", "Ready")
 
 
 def test_nothing_counts_as_stopped_after_a_reset(kube: LocalCluster):
     for name, verb in (("scheduler", "kill"), ("controllers", "pause"), ("node-1", "kill")):
-        assert ask(kube.url, f"{name}/{verb}") == (200, {})
+        assert send(kube.url, f"{name}/{verb}") == (200, {})
     kube.reset()
-    assert ask(kube.url, "members", method="GET")[1]["stopped"] == {}
+    assert send(kube.url, "members", method="GET")[1]["stopped"] == {}
     kube.apply(pod("web"))
     kube.wait("pod/web", "Running")
-    assert ask(kube.url, "scheduler/kill") == (200, {})
+    assert send(kube.url, "scheduler/kill") == (200, {})
 
 
-def test_members_of_the_store_end_and_return(kube: LocalCluster):
+def test_members_of_the_store_stop_and_recover(kube: LocalCluster):
     (leader,) = [name for name, role in roles(kube.url).items() if role == "leader"]
-    assert ask(kube.url, f"{leader}/kill") == (200, {})
+    assert send(kube.url, f"{leader}/kill") == (200, {})
     assert roles(kube.url)[leader] == "ended"
-    assert ask(kube.url, f"{leader}/kill") == (400, f"member {leader} is not running")
+    assert send(kube.url, f"{leader}/kill") == (400, f"member {leader} is not running")
     kube.apply(pod("kept"))  # the others elect a leader
-    assert ask(kube.url, f"{leader}/start") == (200, {})
-    assert ask(kube.url, f"{leader}/pause") == (200, {})
+    assert send(kube.url, f"{leader}/start") == (200, {})
+    assert send(kube.url, f"{leader}/pause") == (200, {})
     assert roles(kube.url)[leader] == "paused"
-    assert ask(kube.url, f"{leader}/start") == (200, {})
+    assert send(kube.url, f"{leader}/start") == (200, {})
     assert roles(kube.url)[leader] not in ("ended", "paused")
 
 
 def test_wrong_requests_are_explained(kube: LocalCluster):
-    code, message = ask(kube.url, "node-7/kill")
+    code, message = send(kube.url, "node-7/kill")
     assert code == 400 and "there are: node-0, node-1" in message
-    assert ask(kube.url, "nodes/kill")[0] == 400
-    assert ask(kube.url, "advance", {"seconds": "many"}) == (
+    assert send(kube.url, "nodes/kill")[0] == 400
+    assert send(kube.url, "advance", {"seconds": "many"}) == (
         400, 'expected a number of seconds, such as {"seconds": 60}',
     )  # fmt: skip
-    assert ask(kube.url, "node-0/kill", method="GET")[0] == 405
-    assert ask(kube.url, "members")[0] == 405
-    assert ask(kube.url, "node-0/explode")[0] == 404
+    assert send(kube.url, "node-0/kill", method="GET")[0] == 405
+    assert send(kube.url, "members")[0] == 405
+    assert send(kube.url, "node-0/explode")[0] == 404
 
 
-def test_pages_of_other_origins_are_rejected(kube: LocalCluster):
-    assert ask(kube.url, "scheduler/kill", Origin="https://evil.example")[0] == 403
-    assert ask(kube.url, "scheduler/start") == (400, "scheduler is running")
+def test_cross_origin_requests_are_rejected(kube: LocalCluster):
+    assert send(kube.url, "scheduler/kill", Origin="https://evil.example")[0] == 403
+    assert send(kube.url, "scheduler/start") == (400, "scheduler is running")
 
 
-async def test_only_an_administrator_may_break_the_cluster(tmp_path: Path):
+async def test_only_an_administrator_may_inject_faults(tmp_path: Path):
     async with AsyncLocalCluster(nodes=0, controllers=None, authorization="RBAC") as cluster:
         for user, status in (("ada", 403), ("", 200)):
             file = tmp_path / f"kubeconfig-{user}"

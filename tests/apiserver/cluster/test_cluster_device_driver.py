@@ -1,4 +1,4 @@
-"""The driver in examples/device_driver gives containers their devices. tests/docs runs it with the runtime `process`."""
+"""The DRA driver in examples/device_driver, with containers. tests/docs runs it with the runtime `process`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_containers_get_the_devices_that_a_driver_prepares(tmp_path, monkeypatch
             variables = []
             for pod, count in (("training", 1), ("inference", 2)):
                 kube.wait(f"pod/{pod}", "Ready", timeout_s=WAIT_S)
-                # A pod is ready before its program has printed anything.
+                # A pod is ready before its process has printed anything.
                 command = [*kubectl_command(kube.kubeconfig_path), "logs", "--follow", pod]
                 with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as log:
                     variables += islice(log.stdout, count)

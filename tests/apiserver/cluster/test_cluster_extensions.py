@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.cluster import LocalCluster
-from apiserver.controllers import Context, Controller
+from apiserver.controllers import Controller, ControllerContext
 from apiserver.scheduler import MAX_NODE_SCORE, SchedulerConfig, WeightedPlugin
 
 POD = {
@@ -33,7 +33,7 @@ class Favourite:
 class Labeller(Controller):
     """Adds the label seen=yes to each ConfigMap."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         context.informers.informer("configmaps").add_handler(on_add=self.enqueue)
 

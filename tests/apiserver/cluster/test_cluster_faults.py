@@ -1,4 +1,4 @@
-"""Faults that LocalCluster injects, as the official Python client sees them: one test for each kind of fault."""
+"""Fault injection with LocalCluster, as the official Python client sees it: one test for each kind of fault."""
 
 from __future__ import annotations
 

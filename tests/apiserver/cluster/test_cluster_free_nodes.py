@@ -1,4 +1,4 @@
-"""Further nodes for a cluster never take the names of nodes that another program runs."""
+"""Additional nodes never take the names of nodes that another process runs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kvcluster.cluster import ClusterError
 
 
 async def create_node(client: Client, name: str, version: str = "") -> None:
-    """version: of its kubelet; "" if none has registered."""
+    """`version` is that of the node's kubelet; "" if none has registered."""
     await client.create("nodes", {"metadata": {"name": name}})
     if version:
         await client.patch_status("nodes", name, {"status": {"nodeInfo": {"kubeletVersion": version}}})
@@ -28,7 +28,7 @@ async def test_free_nodes_have_no_kubelet():
         assert await find_free_nodes(client, 2, are_real=True) == 2
 
 
-async def test_only_one_program_runs_the_real_nodes():
+async def test_only_one_process_runs_the_real_nodes():
     async with AsyncLocalCluster(nodes=2, controllers=None) as cluster:
         client = cluster.client()
         await wait_nodes(client, 2, ())

@@ -1,4 +1,4 @@
-"""Memory: deleted objects are released, and stored objects are not larger than their text."""
+"""Memory: deleted objects are released, and stored objects are not larger than their JSON."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ async def test_decoded_pods_and_events_are_released():
 
 
 @pytest.mark.parametrize("size", [100, 900, 1100, 2900, 40_000])
-def test_an_encoded_object_takes_no_more_memory_than_its_text(size: int):
+def test_an_encoded_object_takes_no_more_memory_than_its_json(size: int):
     obj = {"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": "a"}, "data": {"a": "x" * size}}
     tracemalloc.start()
     try:

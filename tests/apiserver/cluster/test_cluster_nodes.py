@@ -138,7 +138,7 @@ def test_a_job_fails_after_its_retries(kube: LocalCluster):
 
 @pytest.mark.parametrize("running", ["manual"], indirect=True)  # otherwise some real time passes, too
 def test_a_crash_loop_backs_off(kube: LocalCluster):
-    """The pauses between the restarts are 0, 10, 20, 40, 80 and 160 s."""
+    """The backoff between the restarts is 0, 10, 20, 40, 80 and 160 s."""
     with kube.pods("app=web").crash_loop():
         kube.apply(WEB)
         ends: dict[int, datetime] = {}
@@ -147,8 +147,8 @@ def test_a_crash_loop_backs_off(kube: LocalCluster):
             status = container_status(kube)
             ends[status["restartCount"]] = datetime.fromisoformat(status["lastState"]["terminated"]["finishedAt"])
         first = min(ends)
-        pauses_s = {restarts: (end - ends[first]).total_seconds() for restarts, end in ends.items()}
-        assert pauses_s == {restarts: 5 * (2**restarts - 2**first) for restarts in ends}
+        backoffs_s = {restarts: (end - ends[first]).total_seconds() for restarts, end in ends.items()}
+        assert backoffs_s == {restarts: 5 * (2**restarts - 2**first) for restarts in ends}
         assert first >= 3 and max(ends) >= 6
         assert container_status(kube)["state"]["waiting"]["reason"] == "CrashLoopBackOff"
     kube.advance(minutes=5)

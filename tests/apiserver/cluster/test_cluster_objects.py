@@ -56,7 +56,7 @@ def test_files_directories_and_lists_of_objects_can_be_applied(kube: LocalCluste
     assert len(kube.list("cm", namespace="default")) == 3, "expected two ConfigMaps and kube-root-ca.crt"
 
 
-def test_a_custom_resource_can_be_applied_with_its_definition(kube: LocalCluster):
+def test_a_custom_resource_can_be_applied_with_its_crd(kube: LocalCluster):
     kube.apply(CRONTABS)
     for name in ("crontab/nightly", "ct/nightly", "crontabs.example.com/nightly"):
         assert kube.get(name) is not None

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.cluster import AsyncLocalCluster, LocalCluster
-from apiserver.diagnosis.progress import Progress
+from apiserver.diagnosis.progress import ReadinessExplainer
 from tests.waiting import WAIT_S
 
 RULES = """
@@ -92,10 +92,10 @@ REASONS = {
 }
 
 
-def read_page(kube: LocalCluster) -> dict[str, str]:
-    """What the page is told about the objects that are not ready."""
-    url = kube._call(AsyncLocalCluster.page, kube._inner)
-    with urlopen(f"{url}story", timeout=WAIT_S) as lines:
+def read_dashboard(kube: LocalCluster) -> dict[str, str]:
+    """Returns the unready objects from the dashboard's event stream."""
+    url = kube._call(AsyncLocalCluster.dashboard, kube._inner)
+    with urlopen(f"{url}events", timeout=WAIT_S) as lines:
         unready = next(filter(None, (json.loads(line).get("unready") for line in lines)))
     return dict(each["text"].split(": ", 1) for each in unready)
 
@@ -110,7 +110,7 @@ def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster,
     lines = dict(line.split(": ", 1) for line in shown.stdout.splitlines())
     findings = dict(re.findall(r"^not ready: (.*) \(.*\)\n    (.*)$", tried.stdout, re.M))
     assert lines.keys() == findings.keys() == REASONS.keys()
-    assert lines == read_page(kube)
+    assert lines == read_dashboard(kube)
     for name, reason in REASONS.items():
         assert re.search(reason, lines[name])
         assert re.search(reason, findings[name])
@@ -125,7 +125,7 @@ def test_a_ready_object_has_no_reason(kube: LocalCluster):
     assert kube.why() == kube.why("deployment/web") == ""
 
 
-def test_the_reason_can_be_a_node_or_a_claim(kube: LocalCluster):
+def test_the_reason_can_be_a_node_or_a_pvc(kube: LocalCluster):
     claim = "spec: {accessModes: [ReadWriteOnce], storageClassName: fast, resources: {requests: {storage: 1Gi}}}"
     kube.apply(f"apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: data}}\n{claim}\n")
     kube.apply(deployment("db", pod=", volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"))
@@ -150,7 +150,7 @@ def test_a_rollout_that_is_stuck_is_not_ready(kube: LocalCluster):
     assert kube.why("deployment/web").startswith("its rollout is not finished: ImagePullBackOff")
 
 
-def test_a_container_that_its_liveness_probe_ends_is_explained_by_the_probe():
+def test_a_container_that_its_liveness_probe_kills_is_explained_by_the_probe():
     """Simulated nodes run no liveness probes, so the pod is as a kubelet reports it."""
     waiting = {"reason": "CrashLoopBackOff", "message": "back-off 10s"}
     container = {"name": "c", "state": {"waiting": waiting}, "lastState": {"terminated": {"exitCode": 137}}}
@@ -162,5 +162,5 @@ def test_a_container_that_its_liveness_probe_ends_is_explained_by_the_probe():
         {**of_pod, "reason": "BackOff", "message": "Back-off restarting", "lastTimestamp": "2026-01-01T00:00:09Z"},
         {**of_pod, "reason": "Unhealthy", "message": probe, "lastTimestamp": "2026-01-01T00:00:05Z"},
     ]
-    (found,) = Progress({"Pod": [pod], "Event": events}).find_unready()
+    (found,) = ReadinessExplainer({"Pod": [pod], "Event": events}).find_unready()
     assert str(found) == f"pod/web: CrashLoopBackOff: back-off 10s; exit code 137; {probe}"

@@ -1,4 +1,4 @@
-"""A cluster whose pods run programs of this machine."""
+"""A cluster with real nodes, whose pods are host processes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import Client, Object, TimerClock, is_ready
 from apiserver.cluster import RealNodes
-from apiserver.cluster.machine import Machine, opened
+from apiserver.cluster.node_host import NodeHost, opened
 from apiserver.nodes.runtimes import RuntimeFailure, Sandbox, missing_packages
 from apiserver.nodes.runtimes.node_network import BareNode
 from tests.apiserver.changes import until
@@ -45,12 +45,12 @@ def find_servers() -> list[str]:
     """The command lines of all running web servers of these tests."""
     lines = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):  # the process has ended meanwhile
+        with suppress(OSError):  # the process has exited meanwhile
             lines.append(path.read_text())
     return [line for line in lines if MARK in line]
 
 
-def test_the_programs_of_a_deployment_end_with_the_cluster():
+def test_the_processes_of_a_deployment_stop_with_the_cluster():
     with LocalCluster(nodes=2, runtime="process") as kube:
         kube.apply(WEB)
         kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
@@ -63,9 +63,9 @@ def test_the_programs_of_a_deployment_end_with_the_cluster():
         assert find_servers()
         read = "from urllib.request import urlopen; print(urlopen('http://{}').status)"
         for pod in pods:
-            program = ["python3", "-c", read.format(pod["status"]["podIP"])]
+            client = ["python3", "-c", read.format(pod["status"]["podIP"])]
             ran = subprocess.run(
-                [*command, "exec", pods[0]["metadata"]["name"], "--", *program],
+                [*command, "exec", pods[0]["metadata"]["name"], "--", *client],
                 capture_output=True,
                 text=True,
                 timeout=WAIT_S,
@@ -80,7 +80,7 @@ def test_the_programs_of_a_deployment_end_with_the_cluster():
 
 @pytest.mark.skipif(bool(missing_packages("process")), reason="pods reach the API server only with nftables")
 def test_pods_cannot_take_the_rights_of_an_administrator():
-    """Neither with the cluster's kubeconfig, nor with a copy that somebody has made. Their own account works."""
+    """Neither with the cluster's kubeconfig, nor with a copy of it. Their own service account works."""
     with LocalCluster(nodes=1, runtime="process") as kube:
         command, kubeconfig = kubectl_command(kube.kubeconfig_path), kube.kubeconfig_path
         script = f"""
@@ -107,11 +107,11 @@ def test_an_unknown_runtime_is_rejected():
         LocalCluster(runtime="docker")
 
 
-def node_of_this_machine(name: str) -> Object:
+def local_node(name: str) -> Object:
     return {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"providerID": f"local://{name}"}}
 
 
-async def test_creating_and_deleting_node_objects_starts_and_ends_nodes():
+async def test_creating_and_deleting_node_objects_starts_and_stops_nodes():
     async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:
         kube = cluster.objects
 
@@ -126,7 +126,7 @@ async def test_creating_and_deleting_node_objects_starts_and_ends_nodes():
         await kube.wait("node/node-0", "Ready", timeout_s=WAIT_S)
         await kube.apply(WEB)
         await wait_pods("node-0")
-        await kube.apply(node_of_this_machine("more"))
+        await kube.apply(local_node("more"))
         added = await kube.wait("node/more", "Ready", timeout_s=WAIT_S)
         assert added["metadata"]["labels"]["kubernetes.io/hostname"] == "more"
         await kube.delete("node/node-0", timeout_s=WAIT_S)
@@ -163,12 +163,12 @@ def nodes_with(client: Client, clock: TimerClock, runtimes: dict[str, FailingRun
     network = BareNode()
 
     @asynccontextmanager
-    async def open_machine(runtime: str, clock: TimerClock):
+    async def open_node_host(runtime: str, clock: TimerClock):
         await network.start()
-        yield Machine(network, lambda name, address: nullcontext(runtimes[name]))
+        yield NodeHost(network, lambda name, address: nullcontext(runtimes[name]))
         await network.close()
 
-    return RealNodes(client, len(runtimes), clock, runtime="process", open_machine=open_machine)
+    return RealNodes(client, len(runtimes), clock, runtime="process", open_node_host=open_node_host)
 
 
 async def test_nodes_can_be_paused_killed_and_started(client, clock, eventually):

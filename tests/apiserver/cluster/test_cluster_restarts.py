@@ -1,4 +1,4 @@
-"""Parts of a cluster that fail are restarted: scheduler, controllers, nodes and members of the store."""
+"""Failed components are restarted with backoff: scheduler, controllers, nodes and store members."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ spec:
 """
 
 
-class FailingPart:
-    """Part of a cluster that fails after `works_s` seconds each time it is started."""
+class FailingComponent:
+    """A component that fails `works_s` seconds after each start."""
 
     def __init__(self, clock: ManualTimerClock, works_s: float = 0.0) -> None:
         self.starts_s: list[float] = []
@@ -46,11 +46,11 @@ class FailingPart:
         raise RuntimeError("a bug")
 
 
-async def test_pauses_double_and_the_fifth_failure_is_final(clock, eventually, caplog):
-    part = FailingPart(clock)
-    running = asyncio.ensure_future(components.keep_running("scheduler", part.run, clock))
+async def test_the_backoff_doubles_and_the_fifth_failure_is_final(clock, eventually, caplog):
+    component = FailingComponent(clock)
+    running = asyncio.ensure_future(components.keep_running("scheduler", component.run, clock))
     await eventually(running.done, step_s=1.0)
-    assert part.starts_s == [0.0, 1.0, 3.0, 7.0, 15.0]
+    assert component.starts_s == [0.0, 1.0, 3.0, 7.0, 15.0]
     with pytest.raises(RuntimeError, match="a bug"):
         running.result()
     errors = [record.message for record in caplog.records if record.levelno == logging.ERROR]
@@ -58,11 +58,13 @@ async def test_pauses_double_and_the_fifth_failure_is_final(clock, eventually, c
     assert errors[-1] == "scheduler failed 5 times in a row, and is not started again"
 
 
-async def test_a_part_that_worked_for_a_minute_is_always_restarted(clock, eventually):
-    part = FailingPart(clock, works_s=60.0)
-    running = asyncio.ensure_future(components.keep_running("scheduler", part.run, clock))
-    await eventually(lambda: len(part.starts_s) == 8, step_s=1.0)
-    assert {later - earlier for earlier, later in zip(part.starts_s, part.starts_s[1:], strict=False)} == {61.0}
+async def test_a_component_that_worked_for_a_minute_is_always_restarted(clock, eventually):
+    component = FailingComponent(clock, works_s=60.0)
+    running = asyncio.ensure_future(components.keep_running("scheduler", component.run, clock))
+    await eventually(lambda: len(component.starts_s) == 8, step_s=1.0)
+    assert {later - earlier for earlier, later in zip(component.starts_s, component.starts_s[1:], strict=False)} == {
+        61.0
+    }
     running.cancel()
 
 
@@ -74,7 +76,7 @@ async def run_pod(client: Client, name: str) -> None:
 
 
 def crashing(times: int) -> type[Controller]:
-    """A controller with a bug, which ends the first controller managers of a cluster."""
+    """A controller with a bug, which crashes the first controller managers of a cluster."""
 
     class Crashing(Controller):
         starts = 0
@@ -99,7 +101,7 @@ def test_controllers_that_crash_are_restarted():
     assert controller.starts == 3  # type: ignore[attr-defined]
 
 
-def test_the_error_of_a_part_that_always_fails_is_in_cluster_failed():
+def test_the_error_of_a_component_that_always_fails_is_in_cluster_failed():
     clock = VirtualClock("auto")
 
     async def wait_failed() -> None:
@@ -113,7 +115,7 @@ def test_the_error_of_a_part_that_always_fails_is_in_cluster_failed():
     assert failed.group_contains(RuntimeError, match="a bug")
 
 
-async def test_a_part_can_be_killed_and_started():
+async def test_a_component_can_be_killed_and_started():
     async with AsyncLocalCluster(nodes=1) as cluster:
         cluster.components.kill_one("scheduler")
         with pytest.raises(ValueError, match="scheduler is not running"):
@@ -124,7 +126,7 @@ async def test_a_part_can_be_killed_and_started():
         await run_pod(cluster.client(), "p")
 
 
-def test_a_part_that_was_given_up_can_be_started():
+def test_a_permanently_failed_component_can_be_started():
     clock, controller = VirtualClock("auto"), crashing(components.MAX_FAILURES)
 
     async def start_it_again() -> None:
@@ -150,7 +152,7 @@ async def test_killed_processes_are_restarted(tmp_path: Path):
         await run_pod(cluster.client(), "after")
         os.kill(cluster.pid_of("apiserver"), signal.SIGKILL)
         async with asyncio.timeout(WAIT_S):
-            assert (await cluster.wait_failed()).startswith("apiserver ended with exit code -9")
+            assert (await cluster.wait_failed()).startswith("apiserver exited with code -9")
 
 
 class Warnings(logging.Handler):
@@ -179,7 +181,7 @@ def warnings() -> Iterator[Warnings]:
 async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings: Warnings):
     async with SupervisedCluster(nodes=0, members=3, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m1"), signal.SIGKILL)
-        assert (await warnings.next()).startswith("member m1 of the store had ended, and was replaced by a new member")
+        assert (await warnings.next()).startswith("member m1 of the store had exited, and was replaced by a new member")
 
 
 async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, warnings: Warnings):
@@ -194,7 +196,7 @@ async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, w
     async with SupervisedCluster(**options) as cluster:
         await cluster.client().create("namespaces", {"metadata": {"name": "kept"}})
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)
-        assert await warnings.next() == "member m0 of the store had ended, and was started again"
+        assert await warnings.next() == "member m0 of the store had exited, and was started again"
     async with SupervisedCluster(**options) as cluster:
         assert (await cluster.client().get("namespaces", "kept"))["metadata"]["name"] == "kept"
 
@@ -221,4 +223,4 @@ async def test_the_cluster_fails_if_its_store_loses_all_data(tmp_path: Path):
     async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)
         async with asyncio.timeout(WAIT_S):
-            assert "the only member of the store has ended, and its data was in memory" in await cluster.wait_failed()
+            assert "the only member of the store has exited, and its data was in memory" in await cluster.wait_failed()

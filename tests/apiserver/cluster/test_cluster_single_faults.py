@@ -1,10 +1,10 @@
-"""A cluster reaches the same end, and nearly as soon, if one request of its scheduler, controllers or nodes goes wrong.
+"""Chaos tests: a cluster converges to the same state, nearly as fast, if any one request of a component fails.
 
-Each scenario runs once without a fault. Then it is repeated: each time, another request is rejected, delayed or gets no answer, or
-all watches break or expire while it is on its way.
+Each scenario runs once without a fault. Then it is replayed: each time, a different request is rejected, is delayed or
+gets no response, or all watches break or expire while it is in flight.
 
-The cluster also reaches the same end after a long fault: a component or the store is out for one or for ten minutes (outages.py),
-beginning at one of the points where the scenario waits, or after its goal.
+The cluster also converges to the same state after an outage: a component or the store is down for one or for ten
+minutes (outages.py), beginning at one of the points where the scenario waits, or after its goal.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from apiserver.cluster import AsyncLocalCluster
-from apiserver.server.fault_injection import FaultRule, Faults
+from apiserver.server.fault_injection import ApiFaults, FaultRule
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.outages import OUTAGES
 from tests.apiserver.cluster.scenarios import (
@@ -57,14 +57,14 @@ VOLATILE = re.compile(
 )
 """Fields that differ in every run."""
 GENERATED = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|\b\d{8}\b|\d{4}-\d\d-\d\dT[\d:.]+Z")
-"""Parts of texts that do: uids and times."""
+"""Substrings that differ in every run: UIDs and times."""
 IGNORED = ("/registry/events/", "/registry/leases/", "/registry/masterleases/")
 
 
 class Spot(NamedTuple):
-    """The nth of the requests with this verb and resource that a program sends."""
+    """An injection point: the nth request with this verb and resource from a user agent."""
 
-    program: str
+    user_agent: str
     verb: str
     resource: str
     nth: int
@@ -105,21 +105,21 @@ def read_fields(cluster: AsyncLocalCluster) -> Counter[str]:
 
 
 def find_spots(cluster: AsyncLocalCluster) -> list[Spot]:
-    """The requests of the last run, without events, which are only for people, and leases, which repeat."""
+    """The requests of the last run, except for Events, which are only informational, and Leases, which are periodic."""
     count: Counter[tuple[str, str, str]] = Counter()
     found = []
-    for each in cluster.traffic.requests.filter(user_agent=OWN):
+    for each in cluster.fault_injector.requests.filter(user_agent=OWN):
         resource = f"{each.resource}/{each.subresource}" if each.subresource else each.resource
         if resource not in ("", "events", "leases"):
-            key = each.program, each.verb, resource
+            key = each.client, each.verb, resource
             count[key] += 1
             found.append(Spot(*key, count[key]))
     return found
 
 
-def inject(faults: Faults, fault: str, spot: Spot) -> FaultRule:
-    # With a star, resources of definitions that do not exist yet are allowed.
-    match: Any = {"user_agent": spot.program, "verb": spot.verb, "resource": f"{spot.resource}*", "nth": spot.nth}
+def inject(faults: ApiFaults, fault: str, spot: Spot) -> FaultRule:
+    # The wildcard allows resources of CRDs that do not exist yet.
+    match: Any = {"user_agent": spot.user_agent, "verb": spot.verb, "resource": f"{spot.resource}*", "nth": spot.nth}
     if fault == "rejected":
         return faults.fail(500, **match)
     if fault == "cut":
@@ -128,7 +128,7 @@ def inject(faults: Faults, fault: str, spot: Spot) -> FaultRule:
 
 
 @asynccontextmanager
-async def broken(faults: Faults, fault: str, spot: Spot) -> AsyncIterator[None]:
+async def broken(faults: ApiFaults, fault: str, spot: Spot) -> AsyncIterator[None]:
     async def end_watches() -> None:
         await rule.wait(timeout_s=600)
         if fault == "watches break":
@@ -145,7 +145,7 @@ async def broken(faults: Faults, fault: str, spot: Spot) -> AsyncIterator[None]:
 async def reset(cluster: AsyncLocalCluster) -> None:
     await cluster.reset()
     await cluster.clock.advance(300 - cluster.clock.now_s() % 300)  # for schedules
-    cluster.traffic.requests.clear()
+    cluster.fault_injector.requests.clear()
 
 
 async def run(cluster: AsyncLocalCluster, scenario: Scenario, fault: str = "", spot: Spot | None = None) -> Outcome:
@@ -154,7 +154,7 @@ async def run(cluster: AsyncLocalCluster, scenario: Scenario, fault: str = "", s
     if spot is None:
         await scenario(world)
     else:
-        async with broken(cluster.traffic.faults, fault, spot):
+        async with broken(cluster.fault_injector.faults, fault, spot):
             await scenario(world)
     time_s = world.passed_s
     await cluster.clock.advance(REPAIR_S)
@@ -253,7 +253,7 @@ SLOW = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 @pytest.mark.parametrize("count", [1, pytest.param(None, marks=SLOW, id="all")])
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
-def test_one_fault_changes_neither_the_end_nor_the_time(
+def test_one_fault_changes_neither_the_final_state_nor_the_time(
     runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, count: int | None
 ):
     async def compare() -> list[str]:
@@ -277,7 +277,7 @@ def test_one_fault_changes_neither_the_end_nor_the_time(
         *(pytest.param(each, None, marks=SLOW, id=f"{each.__name__}-all") for each in SCENARIOS),
     ],
 )
-def test_no_long_fault_changes_the_end(
+def test_no_outage_changes_the_final_state(
     runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, count: int | None
 ):
     async def compare() -> list[str]:

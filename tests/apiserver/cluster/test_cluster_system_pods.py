@@ -1,4 +1,4 @@
-"""The control plane as pods in kube-system, as `apiserver up` shows it."""
+"""The control plane's mirror pods in kube-system, as `apiserver up` creates them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ async def ready_pods(cluster: AsyncLocalCluster) -> list[str]:
     return [pod["metadata"]["name"] for pod in await cluster.objects.list("pods", namespace=SYSTEM) if is_ready(pod)]
 
 
-async def test_pods_show_which_parts_of_the_cluster_run():
+async def test_pods_show_which_components_run():
     async with AsyncLocalCluster(nodes=2) as cluster:
         await cluster.wait_ready()
         assert await ready_pods(cluster) == NAMES

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from apiserver.cluster import STILL_S, AsyncLocalCluster, wait_for, wait_nodes
+from apiserver.cluster import STALL_S, AsyncLocalCluster, wait_for, wait_nodes
 from tests.clocks import ManualTimerClock
 
 
@@ -21,14 +21,14 @@ async def test_objects_with_the_same_name_in_two_namespaces_count_as_two():
 
 async def test_waiting_goes_on_after_a_watch_that_breaks_or_expires():
     async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None) as cluster:
-        faults, requests = cluster.traffic.faults, cluster.traffic.requests
-        client = cluster.client(user_agent="somebody")
+        faults, requests = cluster.fault_injector.faults, cluster.fault_injector.requests
+        client = cluster.client(user_agent="waiter")
         waiting = asyncio.create_task(wait_for(client, "secrets", lambda secrets: len(secrets) == 1))
-        await requests.wait(verb="watch", user_agent="somebody")
-        faults.drop_watches(user_agent="somebody")
-        await requests.wait(2, verb="watch", user_agent="somebody")
-        (await faults.expire_watches(user_agent="somebody")).end()
-        await requests.wait(3, verb="watch", user_agent="somebody")
+        await requests.wait(verb="watch", user_agent="waiter")
+        faults.drop_watches(user_agent="waiter")
+        await requests.wait(2, verb="watch", user_agent="waiter")
+        (await faults.expire_watches(user_agent="waiter")).end()
+        await requests.wait(3, verb="watch", user_agent="waiter")
         await client.create("secrets", {"metadata": {"name": "login", "namespace": "default"}})
         assert [each["metadata"]["name"] for each in await waiting] == ["login"]
 
@@ -37,15 +37,15 @@ async def test_nodes_are_given_up_only_when_no_further_one_becomes_ready():
     """However many there are, and however long all of them take."""
     clock, ready = ManualTimerClock(), {"conditions": [{"type": "Ready", "status": "True"}]}
     async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None) as cluster:
-        client = cluster.client(user_agent="somebody")
+        client = cluster.client(user_agent="waiter")
         waiting = asyncio.create_task(wait_nodes(client, 4, (), clock=clock))
-        await cluster.traffic.requests.wait(verb="watch", user_agent="somebody")
+        await cluster.fault_injector.requests.wait(verb="watch", user_agent="waiter")
         for index in range(3):
-            clock.advance(0.9 * STILL_S)
+            clock.advance(0.9 * STALL_S)
             await client.create("nodes", {"metadata": {"name": f"node-{index}"}, "status": ready})
-            while clock.next_due_s() != STILL_S:  # noqa: ASYNC110 - until the change has arrived
+            while clock.next_due_s() != STALL_S:  # noqa: ASYNC110 - until the change has arrived
                 await asyncio.sleep(0)
         assert not waiting.done()
-        clock.advance(STILL_S)
+        clock.advance(STALL_S)
         with pytest.raises(TimeoutError):
             await waiting

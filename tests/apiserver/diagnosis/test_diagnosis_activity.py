@@ -1,4 +1,4 @@
-"""Who does what: the lines of `apiserver watch` and of the page."""
+"""The activity lines of `apiserver watch` and of the dashboard."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The changes in a cluster, also those from before somebody looked."""
+"""The stream of object changes, including those from before it was opened."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def ends(changes: list[ObjectChange], name: str) -> list[tuple[bool, bool]]:
     return [(each.old is not None, each.new is not None) for each in changes if each.object["metadata"]["name"] == name]
 
 
-async def test_the_last_minutes_are_known_to_those_who_come_late(kube: LocalCluster):
+async def test_a_late_subscriber_gets_the_recent_changes(kube: LocalCluster):
     await kube.aio.apply([pod("stays"), pod("goes")])
     await kube.aio.wait("pod/stays", "Ready")
     await kube.aio.delete("pod/goes")

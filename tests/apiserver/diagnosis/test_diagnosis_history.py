@@ -22,7 +22,7 @@ from kvcluster.timing.clock import SystemClock
 @pytest.fixture
 async def cluster() -> AsyncIterator[AsyncLocalCluster]:
     async with AsyncLocalCluster(nodes=1) as started:
-        _ = started.traffic  # starts the journal of requests
+        _ = started.fault_injector  # starts the request log
         await started.wait_ready()
         await started.set_baseline()
         yield started
@@ -153,7 +153,7 @@ async def test_of_changes_that_the_server_has_forgotten_the_object_names_the_aut
         key = b"/registry/pods/default/web"
         events = await read_events(cluster.store.client(), 0, key)
         history = build_history(events, Writers(SystemClock()), catalog, key)
-    assert [(change.action, change.by, change.part) for change in history] == [
+    assert [(change.action, change.by, change.subresource) for change in history] == [
         ("created", "my-operator", ""), ("changed", "kube-scheduler", "binding"), ("changed", "kubelet node-0", "status"),
         ("changed", "labeler", ""),
     ]  # fmt: skip

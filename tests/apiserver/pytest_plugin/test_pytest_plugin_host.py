@@ -1,4 +1,4 @@
-"""The pytest plugin in other projects: runs without our fixtures do not notice it, and runs with them stay small and fast."""
+"""The pytest plugin's footprint: it does not affect runs without our fixtures, and keeps others small and fast."""
 
 from __future__ import annotations
 

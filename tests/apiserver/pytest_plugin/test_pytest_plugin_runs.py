@@ -77,7 +77,7 @@ def test_a_cluster_that_the_test_has_stopped(kube, etcd):
     assert "11 passed" in run_pytest(tmp_path, suite, "-p", "pytest_randomly")
 
 
-def test_marks_and_a_fixture_set_the_arguments_of_the_cluster(tmp_path: Path):
+def test_markers_and_a_fixture_set_the_arguments_of_the_cluster(tmp_path: Path):
     suite = """
 pytestmark = pytest.mark.kube(nodes=2)
 
@@ -208,7 +208,7 @@ def test_circle(kube):
 
 
 def test_a_test_can_fail_without_pytests_terminal(tmp_path: Path):
-    """Programs that run pytest and write reports of their own turn it off."""
+    """Tools that run pytest and write their own reports disable it."""
     report = run_pytest(tmp_path, "def test_fails(kube): assert False", "-p", "no:terminal")
     assert report.endswith(f"exit code {pytest.ExitCode.TESTS_FAILED:d}")
 
@@ -247,6 +247,6 @@ def test_unknown_argument(kube):
     assert "Not ready:\n  pod/web: Pending: 0/1 nodes are available: 1 node(s) didn't match" in report
     assert "nothing is known: the cluster was stopped" in report
     assert "Keys: greeting" in report
-    assert "the mark kube takes named arguments only, such as seed=2" in report
+    assert "the marker kube takes named arguments only, such as seed=2" in report
     assert "LocalCluster has no argument 'node'; did you mean 'nodes'?" in report
     assert "4 failed, 2 errors" in report

@@ -1,4 +1,4 @@
-"""The page that shows the cluster, in Debian's Chromium."""
+"""Browser tests of the dashboard, in Debian's Chromium."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def tab(browser: Any) -> Iterator[Any]:
 
 @pytest.fixture
 def page(tab: Any, kube: LocalCluster) -> Iterator[Any]:
-    """The open page. At the end, its console must have no errors."""
+    """The open dashboard. At the end, its console must have no errors."""
     page = tab
     problems: list[str] = []
     page.on("console", lambda message: message.type == "error" and problems.append(message.text))
@@ -100,7 +100,7 @@ def page(tab: Any, kube: LocalCluster) -> Iterator[Any]:
 
 
 def open_live(tab: Any, url: str) -> Any:
-    """Waits until the page shows the cluster, and lets it follow each change. Returns the button for that."""
+    """Waits until the dashboard shows the cluster, and switches to live mode. Returns the button for that."""
     tab.goto(url)
     tab.get_by_role("region", name="node node-1").wait_for()
     live = tab.get_by_role("button", name="Live")
@@ -110,8 +110,8 @@ def open_live(tab: Any, url: str) -> Any:
 
 
 def url_of(kube: LocalCluster) -> str:
-    """The address of the page. `kube.page` would also open it in another browser."""
-    url: str = kube._call(AsyncLocalCluster.page, kube._inner)
+    """The dashboard's URL. `kube.dashboard` would also open it in another browser."""
+    url: str = kube._call(AsyncLocalCluster.dashboard, kube._inner)
     return url
 
 
@@ -120,7 +120,7 @@ def expect_pods(page: Any, node: str, count: int) -> None:
 
 
 def happened(page: Any, text: str) -> Any:
-    """The line about what has happened."""
+    """Returns the matching line of the activity log."""
     return (
         page.get_by_role("region", name="what happens").get_by_role("listitem").filter(has_text=re.compile(text)).first
     )
@@ -169,8 +169,8 @@ def test_a_killed_node_is_marked_before_the_cluster_notices(page, kube):
 
 @contextmanager
 def served(*arguments: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
-    """Runs `apiserver page`. Gives the process and the address."""
-    command = [sys.executable, "-m", "apiserver", "page", *arguments]
+    """Runs `apiserver dashboard`. Yields the process and the URL."""
+    command = [sys.executable, "-m", "apiserver", "dashboard", *arguments]
     with run_process(command, stdout=subprocess.PIPE, text=True) as process:
         yield process, process.stdout.readline().strip()
 
@@ -181,7 +181,7 @@ def test_a_paused_server_is_not_live(tab, kube):
         live = open_live(tab, url)
         process.send_signal(signal.SIGSTOP)
         tab.clock.fast_forward("00:10")
-        tab.get_by_text("Nobody answers. This is what was known last.").wait_for()
+        tab.get_by_text("The dashboard server does not respond. This is what was known last.").wait_for()
         sync_api.expect(live).to_have_attribute("aria-pressed", "false")
         kube.apply(WEB)
         process.send_signal(signal.SIGCONT)
@@ -254,7 +254,7 @@ def test_changes_can_be_seen_again_one_by_one(page, kube):
     page.get_by_role("button", name="web 2/2").wait_for()
 
 
-def test_a_page_that_is_opened_late_shows_what_was_before(tab, kube):
+def test_a_dashboard_that_is_opened_late_shows_earlier_changes(tab, kube):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
     tab.goto(url_of(kube))
@@ -330,8 +330,8 @@ def test_each_node_of_a_large_cluster_is_a_square_that_leads_to_its_pods(tab):
         dialog.get_by_role("heading", name=re.compile("^pod.web-")).wait_for()
 
 
-def test_the_page_shows_what_a_kubeconfig_allows(tab, tmp_path):
-    """`apiserver page` shows any cluster."""
+def test_the_dashboard_shows_what_a_kubeconfig_allows(tab, tmp_path):
+    """`apiserver dashboard` shows any cluster."""
     with LocalCluster(nodes=1, authorization="RBAC") as kube:
         kube.apply(WEB)
         kubectl = [*kubectl_command(kube.kubeconfig_path)]
@@ -343,7 +343,7 @@ def test_the_page_shows_what_a_kubeconfig_allows(tab, tmp_path):
             tab.goto(url)
             tab.get_by_role("button", name="web 2/2").wait_for()
             tab.get_by_text("You may not see: Node").wait_for()
-            # If its server fell silent, the page would not call it live.
-            with urlopen(f"{url}story", timeout=WAIT_S) as lines:
+            # If its server fell silent, the dashboard would not call it live.
+            with urlopen(f"{url}events", timeout=WAIT_S) as lines:
                 beats = [next(line for line in lines if b'"isSilent"' in line) for _ in range(2)]
             assert all(json.loads(beat)["store"] == {} for beat in beats)

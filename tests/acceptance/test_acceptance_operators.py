@@ -1,6 +1,6 @@
-"""Programs of others run unmodified: the files in examples/programs, with the versions in program_constraints.txt.
+"""Third-party operators and tools run unmodified (examples/third_party, pinned in operator_constraints.txt).
 
-Each program has an environment of its own in `.conformance/`, which its first run makes. Pods are programs of this machine.
+Each has its own virtual environment in `.conformance/`, which its first run creates. Pods are host processes.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from tests.conformance import fetch
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # the first run downloads up to 100 MB for each program
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # the first run downloads up to 100 MB for each test
 
-EXAMPLES = Path(__file__).resolve().parents[2] / "examples" / "programs"
-CONSTRAINTS = Path(__file__).with_name("program_constraints.txt")
+EXAMPLES = Path(__file__).resolve().parents[2] / "examples" / "third_party"
+CONSTRAINTS = Path(__file__).with_name("operator_constraints.txt")
 
 
 @pytest.fixture
@@ -67,22 +67,22 @@ def test_dask_scales_its_cluster_and_computes(install, kube, monkeypatch, tmp_pa
     install("dask", "dask-kubernetes", "distributed")
     monkeypatch.setenv("DASK_KUBERNETES__RESOURCE_TIMEOUT", str(WAIT_S))
     package = fetch.CACHE / "dask" / "venv" / "lib"
-    for definition in package.glob("*/site-packages/dask_kubernetes/operator/deployment/helm/*/crds/*.yaml"):
-        kube.apply(definition)
+    for crd in package.glob("*/site-packages/dask_kubernetes/operator/deployment/helm/*/crds/*.yaml"):
+        kube.apply(crd)
     operator = ["kopf", "run", "--module", "dask_kubernetes.operator.controller", "--all-namespaces"]
     with (
         (tmp_path / "operator.log").open("wb") as log,
         run_process(operator, stdout=log, stderr=log),
         run_process(
             ["python", str(EXAMPLES / "dask_sums.py")], stdout=subprocess.PIPE, stderr=log, text=True
-        ) as program,
+        ) as script,
     ):
         # The operator hangs if it hears of its new Service too early: github.com/dask/dask-kubernetes/issues/968
         with kube.hold_events(resource="services", user_agent="kopf"):
             kube.wait(
                 "daskcluster/sums", lambda sums: sums.get("status", {}).get("phase") == "Pending", timeout_s=WAIT_S
             )
-        output, _ = program.communicate(timeout=WAIT_S)
+        output, _ = script.communicate(timeout=WAIT_S)
     assert "sum of squares: 328350\n" in output
     assert output.splitlines()[-1].count("sums-default-worker") == 3
 
@@ -98,37 +98,37 @@ def test_a_notebook_server_of_jupyterhub_keeps_its_files(install, kube):
     url = f"http://{service['status']['loadBalancer']['ingress'][0]['ip']}:8000"
     headers: dict[str, str] = {}
 
-    def ask(method: str, path: str, **body: object) -> bytes:
+    def request(method: str, path: str, **body: object) -> bytes:
         with urlopen(
             Request(url + path, json.dumps(body).encode(), headers, method=method), timeout=WAIT_S
         ) as response:
             return response.read()
 
     def start_server() -> None:
-        ask("POST", "/hub/api/users/ada/server")
-        assert b'"ready": true' in ask(
+        request("POST", "/hub/api/users/ada/server")
+        assert b'"ready": true' in request(
             "GET", "/hub/api/users/ada/server/progress"
         )  # which ends when the server is ready
 
-    token = json.loads(ask("POST", "/hub/api/users/ada/tokens", auth={"username": "ada", "password": "sesame"}))
+    token = json.loads(request("POST", "/hub/api/users/ada/tokens", auth={"username": "ada", "password": "sesame"}))
     headers["Authorization"] = f"token {token['token']}"
     start_server()
     notes = "/user/ada/api/contents/notes.txt"
-    ask("PUT", notes, type="file", format="text", content="buy milk")
-    ask("DELETE", "/hub/api/users/ada/server")
+    request("PUT", notes, type="file", format="text", content="buy milk")
+    request("DELETE", "/hub/api/users/ada/server")
     kube.wait("pod/jupyter-ada", "deleted", timeout_s=WAIT_S)
     start_server()
-    assert json.loads(ask("GET", notes))["content"] == "buy milk"
+    assert json.loads(request("GET", notes))["content"] == "buy milk"
 
 
 def test_spark_computes_in_the_pods_of_its_executors(install, kube, tmp_path):
-    """Its client is fabric8, as in most programs written in Java."""
+    """Its client is fabric8, as in most Java applications."""
     if shutil.which("java") is None:
         pytest.skip("Java is not installed; on Debian: apt install default-jre-headless")
     install("spark", "pyspark")
     run(tmp_path, *kubectl_command(kube.kubeconfig_path), "create", "rolebinding", "spark", "--clusterrole=edit",
         "--serviceaccount=default:default")  # fmt: skip
-    (program,) = (fetch.CACHE / "spark" / "venv").glob("lib/*/site-packages/pyspark/examples/src/main/python/pi.py")
+    (script,) = (fetch.CACHE / "spark" / "venv").glob("lib/*/site-packages/pyspark/examples/src/main/python/pi.py")
     template = EXAMPLES / "spark.yaml"
     settings = {
         "spark.executor.instances": "1",
@@ -138,7 +138,7 @@ def test_spark_computes_in_the_pods_of_its_executors(install, kube, tmp_path):
         "spark.kubernetes.submission.waitAppCompletion": "false",
     }
     flags = [f"--conf={name}={value}" for name, value in settings.items()]
-    run(tmp_path, "spark-submit", f"--master=k8s://{kube.url}", "--deploy-mode=cluster", *flags, f"local://{program}")
+    run(tmp_path, "spark-submit", f"--master=k8s://{kube.url}", "--deploy-mode=cluster", *flags, f"local://{script}")
     (driver,) = kube.list("pods", label_selector="spark-role=driver")
     name = driver["metadata"]["name"]
     kube.wait(f"pod/{name}", lambda pod: pod["status"]["phase"] != "Pending", timeout_s=WAIT_S)
@@ -190,19 +190,19 @@ def test_postgres_with_patroni_keeps_its_data_when_the_leader_is_lost(install, k
         kube.wait(f"pod/{pod}", "Ready", timeout_s=WAIT_S)
     members = json.loads(execute("postgres-0", "patronictl", "-c", "/config/patroni.yaml", "list", "--format", "json"))
     leader, replica = (member["Member"] for member in sorted(members, key=lambda member: member["Role"]))
-    query(leader, "read-write", "create table answers as select 42 as answer")
-    assert query(replica, "standby", "select answer from answers") == "42\n"
+    query(leader, "read-write", "create table numbers as select 42 as number")
+    assert query(replica, "standby", "select number from numbers") == "42\n"
 
     lost = kube.get(f"pod/{leader}")
     run(tmp_path, *kubectl_command(kube.kubeconfig_path), "delete", "pod", leader, "--force", "--grace-period=0")
-    assert query(replica, "read-write", "insert into answers values (43) returning answer").startswith("43\n")
-    assert query(replica, "read-write", "select answer from answers") == "42\n43\n"
+    assert query(replica, "read-write", "insert into numbers values (43) returning number").startswith("43\n")
+    assert query(replica, "read-write", "select number from numbers") == "42\n43\n"
     kube.wait(
         f"pod/{leader}",
         lambda pod: is_ready(pod) and pod["metadata"]["uid"] != lost["metadata"]["uid"],
         timeout_s=WAIT_S,
     )
-    assert query(leader, "standby", "select answer from answers") == "42\n43\n"
+    assert query(leader, "standby", "select number from numbers") == "42\n43\n"
 
 
 def test_a_worker_gets_the_lock_of_tooz_when_the_other_one_is_killed(install, etcd):

@@ -1,4 +1,4 @@
-"""The environment of pods on real nodes: a network for all of them, and a container runtime for each node."""
+"""The host environment of real nodes: one shared pod network, and a container runtime for each node."""
 
 from __future__ import annotations
 
@@ -25,30 +25,30 @@ from kvcluster.timing.clock import Clock, SystemClock
 log = logging.getLogger(__name__)
 
 NAME = "container"
-"""Of the container, its pod and its node, if there is only one."""
+"""The name of the container, pod and node in `run_container`."""
 
 OpenRuntime = Callable[[str, str], AbstractAsyncContextManager[Runtime]]
-"""(name, address) of a node → its runtime."""
+"""Opens the runtime of a node, given the node's name and address."""
 
 
-class Machine(NamedTuple):
-    """The network and the runtimes of real nodes. Closing the runtime of a node ends all its pods."""
+class NodeHost(NamedTuple):
+    """The network and the runtimes of real nodes. Closing a node's runtime terminates all its pods."""
 
     network: NodeNamespace | BareNode
     open_runtime: OpenRuntime
 
 
 @asynccontextmanager
-async def open_machine(runtime: str, clock: Clock = SystemClock()) -> AsyncIterator[Machine]:
-    """Starts the network and the runtimes. runtime: see `RUNTIMES`. clock: the kubelets'.
+async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIterator[NodeHost]:
+    """Starts the network and the runtimes. `runtime` is an internal name (see `RUNTIMES`); `clock` is the kubelets'.
 
-    Raises NamespacesRejectedError and RuntimeFailure.
+    Raises NamespacesRejectedError or RuntimeFailure.
     """
     kind, _, socket = runtime.partition(":")
     if kind == "process":
         network = await open_node()
         try:
-            yield Machine(network, partial(_open_process, network, clock))
+            yield NodeHost(network, partial(_open_process, network, clock))
         finally:
             await network.close()
     elif socket:
@@ -58,7 +58,7 @@ async def open_machine(runtime: str, clock: Clock = SystemClock()) -> AsyncItera
         )
         await outside.start()
         try:
-            yield Machine(outside, lambda name, address: opened(CriRuntime(socket, name, address=address)))
+            yield NodeHost(outside, lambda name, address: opened(CriRuntime(socket, name, address=address)))
         finally:
             await outside.close()
     else:
@@ -67,7 +67,7 @@ async def open_machine(runtime: str, clock: Clock = SystemClock()) -> AsyncItera
             try:
                 containerd = Containerd(node, directory, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
                 await containerd.start()
-                yield Machine(node, lambda name, address: opened(containerd.runtime(name, address)))
+                yield NodeHost(node, lambda name, address: opened(containerd.runtime(name, address)))
             finally:
                 await node.close()
 
@@ -85,7 +85,7 @@ async def _open_process(
 
 @asynccontextmanager
 async def opened(runtime: CriRuntime) -> AsyncIterator[Runtime]:
-    """Opens a runtime, and at the end removes its pods and closes it."""
+    """Opens a runtime. On exit, removes its pods and closes it."""
     await runtime.open()
     try:
         yield runtime
@@ -95,7 +95,7 @@ async def opened(runtime: CriRuntime) -> AsyncIterator[Runtime]:
             for failure in filter(None, await asyncio.gather(*removals, return_exceptions=True)):
                 raise failure
         except RuntimeFailure as error:  # other nodes continue
-            log.warning("pods of a node that has ended cannot be removed: %s", error)
+            log.warning("pods of a stopped node cannot be removed: %s", error)
         finally:
             await runtime.close()
 
@@ -103,32 +103,38 @@ async def opened(runtime: CriRuntime) -> AsyncIterator[Runtime]:
 async def run_container(
     image: str, write: Callable[[bytes], object], *, command: Sequence[str] = (), ports: Mapping[int, int] = {}
 ) -> int:
-    """Runs one container without a cluster, and returns its exit code. If this is cancelled, the container is killed.
+    """Runs one container without a cluster, and returns its exit code. Cancellation kills the container.
 
-    write: gets the output. command: replaces that of the image. ports: of this machine, at 127.0.0.1, and the ports of the
-    container that they lead to. Raises RuntimeFailure, and NamespacesRejectedError if this machine rejects namespaces.
+    Args:
+        write: Receives the container's output.
+        command: Replaces the image's command.
+        ports: Maps host ports on 127.0.0.1 to container ports.
+
+    Raises:
+        RuntimeFailure: The container runtime has failed.
+        NamespacesRejectedError: The host does not allow Linux namespaces.
     """
     with PrivateDir() as logs:
         async with (
-            open_machine("cri") as machine,
-            machine.network.node_address() as address,
-            machine.open_runtime(NAME, address) as runtime,
+            open_node_host("cri") as host,
+            host.network.node_address() as address,
+            host.open_runtime(NAME, address) as runtime,
         ):
             mappings = [PortMapping(inner, outer, host_ip="127.0.0.1") for outer, inner in ports.items()]
             found = await runtime.pull_image(image)
             sandbox = await runtime.run_sandbox(SandboxConfig(NAME, "default", uuid4().hex, NAME, logs, ports=mappings))
             config = ContainerConfig(NAME, found, "log", args=command)
             container = await runtime.create_container(sandbox.id, config)
-            ended = asyncio.create_task(_wait_ended(runtime, container))
+            exited = asyncio.create_task(_wait_exited(runtime, container))
             await runtime.start_container(container)
             async for text in read_log(
-                Path(logs) / "log", LogQuery(follow=True), LoopClock(), lambda: not ended.done()
+                Path(logs) / "log", LogQuery(follow=True), LoopClock(), lambda: not exited.done()
             ):
                 write(text)
-            return await ended
+            return await exited
 
 
-async def _wait_ended(runtime: Runtime, container_id: str) -> int:
+async def _wait_exited(runtime: Runtime, container_id: str) -> int:
     """Returns the exit code of a container."""
     changed = asyncio.Event()
     runtime.on_change = lambda _: changed.set()

@@ -14,7 +14,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from apiserver.cli.test_api import serve_methods
+from apiserver.cli.test_api import serve_test_api
 from apiserver.cluster import AsyncLocalCluster
 from kvcluster.process.loop_thread import LoopThread
 from kvcluster.timing.virtual_clock import VirtualClock
@@ -70,7 +70,7 @@ def cluster() -> Iterator[Kube]:
     async def start() -> Kube:
         cluster = await stack.enter_async_context(AsyncLocalCluster(nodes=2, time=clock))
         await cluster.wait_ready()
-        return Kube(cluster.url, await stack.enter_async_context(serve_methods(cluster)))
+        return Kube(cluster.url, await stack.enter_async_context(serve_test_api(cluster)))
 
     try:
         yield thread.run(start)
@@ -94,7 +94,7 @@ def test_requests_fail_until_the_rule_is_deleted(kube: Kube):
     assert kube.create_config_map("a") == 201
 
 
-def test_the_journal_of_requests_can_be_read(kube: Kube):
+def test_the_request_log_can_be_read(kube: Kube):
     kube.create_config_map("a")
     status, (request,) = send(f"{kube.test_url}/requests?verb=create", method="GET")
     assert status == 200
@@ -122,7 +122,7 @@ def test_the_pods_of_a_lost_node_are_replaced(kube: Kube):
 
 
 def begin_advance(kube: Kube) -> socket.socket:
-    """Moves the time by a century, which takes hours. Returns the connection when the clock moves."""
+    """Advances the clock by a century, which takes hours. Returns the connection once the clock moves."""
     begin_s = kube("now_s")
     where = urlsplit(kube.test_url)
     connection = socket.create_connection((where.hostname, where.port), WAIT_S)
@@ -134,14 +134,14 @@ def begin_advance(kube: Kube) -> socket.socket:
     return connection
 
 
-def test_moving_the_time_ends_when_the_client_hangs_up(kube: Kube):
+def test_advance_is_cancelled_when_the_client_disconnects(kube: Kube):
     begin_advance(kube).close()
     while send(f"{kube.test_url}/advance", {"minutes": 1})[0] == 409:
         pass
     assert kube.create_config_map("a") == 201
 
 
-def test_moving_the_time_ends_with_a_reset(kube: Kube):
+def test_advance_is_cancelled_by_a_reset(kube: Kube):
     with begin_advance(kube) as connection:
         kube("reset")
         response = HTTPResponse(connection)
@@ -202,7 +202,7 @@ def test_every_listed_method_exists_and_checks_its_arguments(cluster: Kube):
         assert (status, body["error"].partition(";")[0]) == (400, "there is no argument 'nonsense'"), name
 
 
-def test_web_pages_cannot_call_methods(cluster: Kube):
+def test_cross_site_requests_cannot_call_methods(cluster: Kube):
     reset = f"{cluster.test_url}/reset"
     assert send(reset, Host="example.com")[0] == 403, "accepted a foreign host name, which can resolve to 127.0.0.1"
     assert send(f"{cluster.test_url}x/reset")[0] == 403

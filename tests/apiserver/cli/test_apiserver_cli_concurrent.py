@@ -1,4 +1,4 @@
-"""Programs that choose names for nodes do so one after the other."""
+"""Concurrent `apiserver nodes` processes choose their node names under a lock."""
 
 from __future__ import annotations
 

@@ -1,13 +1,13 @@
-// What happens in the cluster, as the server tells it (apiserver/dashboard/events.py), and how far it is shown.
+// The timeline: the changes from the server's event stream (apiserver/dashboard/events.py), and the playback position.
 //
-// Changes are kept in a list. `position` says how many of them are shown: the picture follows the newest, or stands still,
-// or goes through them one by one, forwards and backwards.
+// Changes are kept in a list. `position` says how many of them are shown: the diagram follows the newest, is paused,
+// or steps through them, forwards and backwards.
 
 import { readLines } from './server.js'
 
 const MAX_CHANGES = 5000
 const RETRY_MS = 1000
-const SILENCE_MS = 5000 // the server says something every second
+const SILENCE_MS = 5000 // the server sends a heartbeat every second
 const SLOW_MS = 1100
 const HURRY = 30 // if more changes than this wait to be shown, "slow" goes faster
 const FEW_NODES = 6
@@ -16,8 +16,8 @@ const QUIET = 100 // changes in a minute
 const { compare } = new Intl.Collator(undefined, { numeric: true })
 const kindOf = (key) => key.slice(0, key.indexOf('/'))
 
-export class Story {
-  kinds = new Map() // kind → key → what the picture shows of the object, as the server says
+export class Timeline {
+  kinds = new Map() // kind → key → the object's view model, from the server
   lists = new Map() // kind → the same in order, until something changes
   changes = [] // as from the server; `old` is what was shown before
   position = 0
@@ -25,11 +25,11 @@ export class Story {
   unready = []
   rejected = []
   store = {}
-  problem = '' // why there is nothing new
+  problem = '' // why the stream is interrupted
   onUpdate = () => {} // called when there is anything new to draw
-  onChange = () => {} // called with the change when the picture goes one change on
+  onChange = () => {} // called with the change when playback advances by one change
 
-  // Listens for ever. The server tells everything again after an interruption.
+  // Reads the stream forever. After a reconnect, the server resends the full state.
   async follow() {
     for (;;) {
       const ending = new AbortController()
@@ -39,13 +39,13 @@ export class Story {
       }
       try {
         expectMore()
-        await readLines('story', (line) => {
+        await readLines('events', (line) => {
           expectMore()
           this.receive(JSON.parse(line))
         }, ending.signal)
-        this.problem = 'The server of this page has ended.'
+        this.problem = 'The dashboard server has stopped.'
       } catch (error) {
-        this.problem = error.status ? error.message : 'Nobody answers.'
+        this.problem = error.status ? error.message : 'The dashboard server does not respond.'
       }
       this.onUpdate()
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
@@ -54,7 +54,7 @@ export class Story {
 
   receive({ objects, changes = [], isSilent, ...news }) {
     Object.assign(this, news)
-    if (isSilent !== undefined) this.problem = isSilent ? 'The API server does not answer.' : ''
+    if (isSilent !== undefined) this.problem = isSilent ? 'The API server does not respond.' : ''
     if (objects) this.begin(objects, changes)
     else {
       this.add(changes)
@@ -78,7 +78,7 @@ export class Story {
     this.setSpeed(nodes <= FEW_NODES && lately < QUIET ? 'slow' : 'live')
   }
 
-  // What comes without a line is shown together with the change before.
+  // A change without an activity line is merged into the previous change.
   add(changes) {
     for (const change of changes) {
       const last = this.changes.at(-1)

@@ -1,4 +1,4 @@
-"""`apiserver kill`, `pause` and `start` in a terminal."""
+"""Fault injection from the command line: `apiserver kill`, `pause` and `start`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def run(directory: Path, *arguments: str) -> str:
     return (out + error).decode()
 
 
-async def test_parts_of_the_cluster_that_runs_here_are_broken_and_mended(tmp_path: Path):
+async def test_components_of_the_local_cluster_are_stopped_and_recovered(tmp_path: Path):
     assert "no cluster is running here; start one with `apiserver up`" in await run(tmp_path, "kill", "scheduler")
     await run(tmp_path, "up", "--detach", "--nodes", "1", "--devices", "h100")
     try:
@@ -54,7 +54,7 @@ async def test_parts_of_the_cluster_that_runs_here_are_broken_and_mended(tmp_pat
         await run(tmp_path, "down")
 
 
-async def test_the_parts_of_a_cluster_that_others_have_started_stay_as_they_are(tmp_path: Path):
+async def test_components_of_an_external_cluster_cannot_be_stopped(tmp_path: Path):
     async with kvcluster.AsyncCluster() as store:
         server = await start(
             tmp_path, "serve", "--port=0", "--etcd-servers", await store.listen(), "--admin-kubeconfig=admin"

@@ -1,4 +1,4 @@
-"""The commands that show what happens in a running cluster: status, watch, history and top."""
+"""The commands that observe a running cluster: status, watch, history and top."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def watch(kube: LocalCluster, *arguments: str) -> Iterator[subprocess.Popen[str]
     """Runs `apiserver watch`, which waits for changes at the beginning of the block."""
     command = [sys.executable, "-m", "apiserver", "watch", *arguments, "--kubeconfig", str(kube.kubeconfig_path)]
     with run_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-        assert "Ctrl-C ends it.\n" in iter(process.stderr.readline, "")
+        assert "Ctrl-C stops it.\n" in iter(process.stderr.readline, "")
         yield process
         process.send_signal(signal.SIGINT)
         assert process.wait(WAIT_S) == 0
@@ -125,18 +125,18 @@ def test_every_change_has_an_author(kube: LocalCluster, monkeypatch: pytest.Monk
                 kube.wait(each, "deleted")
         kube.delete("pod/other")
         lines = read_lines(process, "deletes pod/other")
-    assert not [line for line in lines if "Somebody" in line]
+    assert not [line for line in lines if "unknown client" in line]
     assert {
         "cloud-controller-manager opens service/web at 192.0.2.1",
-        "ReplicaSet controller ends pod/web-…",
+        "ReplicaSet controller terminates pod/web-…",
         "cloud-controller-manager closes service/web at 192.0.2.1",
         "cloud-controller-manager deletes service/web",
         "Garbage collector controller deletes endpointslice/web-…",
     } <= set(lines)
     monkeypatch.setattr("webbrowser.open", lambda url: True)
-    with urllib.request.urlopen(f"{kube.page()}story", timeout=WAIT_S) as story:
+    with urllib.request.urlopen(f"{kube.dashboard()}events", timeout=WAIT_S) as story:
         told = [change["actor"] for change in json.loads(story.readline())["changes"] if "actor" in change]
-    assert len(told) >= len(lines) and "Somebody" not in told
+    assert len(told) >= len(lines) and "unknown client" not in told
 
 
 def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_pods(kube: LocalCluster):
@@ -151,7 +151,7 @@ def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_
     assert lines[lines.index("test deletes deployment/web") :] == [
         "test deletes deployment/web",
         "Garbage collector controller deletes replicaset/web-…",
-        "Garbage collector controller ends pod/web-…",
+        "Garbage collector controller terminates pod/web-…",
         f"kubelet {node} stops pod/web-…",
         f"kubelet {node} deletes pod/web-…",
     ]
@@ -258,7 +258,7 @@ roleRef: {kind: ClusterRole, name: view, apiGroup: rbac.authorization.k8s.io}
 
 
 @pytest.mark.kube(authorization="RBAC")
-def test_people_see_what_they_may_read(kube: LocalCluster, tmp_path: Path):
+def test_users_see_what_they_may_read(kube: LocalCluster, tmp_path: Path):
     kube.apply(WEB)
     kube.apply(BINDING)
     kube.wait("pod/other", "Ready")

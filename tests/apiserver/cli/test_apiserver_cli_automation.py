@@ -1,4 +1,4 @@
-"""`apiserver up` as other programs use it: output in JSON, clusters in the background, and how they end."""
+"""`apiserver up` in scripts and CI: JSON output, background clusters, shutdown, and additional nodes."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ async def test_a_reset_restores_the_objects_that_up_has_applied(tmp_path: Path):
         assert [each["metadata"]["name"] for each in deployments["items"]] == ["web"]
 
 
-async def test_the_cluster_ends_when_its_standard_input_is_closed(tmp_path: Path):
+async def test_the_cluster_exits_when_its_standard_input_is_closed(tmp_path: Path):
     async with up(tmp_path, "--nodes", "0", "--end-with-stdin") as (process, found):
         assert process.stdin is not None
         assert has_files(found)
@@ -128,11 +128,11 @@ async def test_further_nodes_join_a_running_cluster(tmp_path: Path):
         for _ in range(2):  # a second run continues with the nodes of the first
             assert await run_nodes(tmp_path, found["kubeconfig"], "--count", "2") == "running node-1 to node-2\n"
             assert len(await asyncio.to_thread(ready_nodes, found["kubeconfig"])) == 3
-        # As `up --data-dir` does on another machine than before, where it cannot see that the kubelets have ended.
+        # As `up --data-dir` does on a new host, where it cannot see that the kubelets have exited.
         assert await run_nodes(tmp_path, found["kubeconfig"], "--first", "0", "--count", "1") == "running node-0\n"
 
 
-async def test_nodes_that_join_are_seen_by_autoscalers_or_say_why_not(tmp_path: Path):
+async def test_nodes_that_join_have_metrics_or_say_why_not(tmp_path: Path):
     async with (
         up(tmp_path, "--nodes", "0") as (_, found),
         Client(HttpTransport.from_kubeconfig(load_kubeconfig(found["kubeconfig"]))) as client,
@@ -146,13 +146,13 @@ async def test_nodes_that_join_are_seen_by_autoscalers_or_say_why_not(tmp_path: 
         nodes = await start(tmp_path, "nodes", "--kubeconfig=admin")
         assert nodes.stdout is not None
         said = [(await nodes.stdout.readline()).decode() for _ in range(2)]
-        assert said[1].startswith("kubectl top and autoscalers do not see these nodes")
+        assert said[1].startswith("kubectl top and HPAs do not see these nodes")
         for process in (nodes, server):
             process.terminate()
             await process.wait()
 
 
-async def test_programs_that_start_together_run_different_nodes(tmp_path: Path):
+async def test_processes_that_start_together_run_different_nodes(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1") as (_, found):
         flags = ("nodes", "--kubeconfig", found["kubeconfig"], "--count", "2")
         processes = [await start(tmp_path, *flags) for _ in range(2)]
@@ -202,7 +202,7 @@ async def test_a_cluster_can_run_in_the_background(tmp_path: Path):
 
 
 async def test_up_shows_what_does_not_work_in_a_cluster_in_the_background(tmp_path: Path, monkeypatch):
-    """Here, the program `unshare` is missing."""
+    """Here, the `unshare` binary is missing."""
     monkeypatch.setenv("PATH", str(tmp_path))
     code, out, err = await run(tmp_path, "up", "--detach", "--json", "--nodes", "1", "--runtime", "process")
     assert (await run(tmp_path, "down"))[0] == 0

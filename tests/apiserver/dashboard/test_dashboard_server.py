@@ -1,4 +1,4 @@
-"""Who can open the page that shows a cluster."""
+"""Access control and heartbeats of the dashboard's server."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def running():
 
 @pytest.fixture(scope="module")
 def url(running: LocalCluster):
-    return running._call(AsyncLocalCluster.page, running._inner)
+    return running._call(AsyncLocalCluster.dashboard, running._inner)
 
 
 def send(url: str, path: str = "", body: str | None = None, client: str = "127.0.0.1", **headers: str) -> int:
@@ -38,9 +38,9 @@ def send(url: str, path: str = "", body: str | None = None, client: str = "127.0
     return status
 
 
-def test_the_address_is_enough(url: str):
-    assert send(url) == send(url, "page.css") == send(url, "details?key=scheduler") == 200
-    assert send(url, "missing.js") == send(url, "../answers.py") == 404
+def test_the_capability_url_is_enough(url: str):
+    assert send(url) == send(url, "dashboard.css") == send(url, "details?key=scheduler") == 200
+    assert send(url, "missing.js") == send(url, "../handlers.py") == 404
 
 
 @pytest.mark.parametrize(
@@ -56,11 +56,11 @@ def test_others_are_rejected(url: str, request_of):
     assert request_of(url) == 403
 
 
-def test_the_server_gives_signs_of_life_while_it_reads_the_cluster(running: LocalCluster, url: str):
-    """Otherwise the page would ask again and again, and never see a large cluster."""
+def test_the_server_sends_heartbeats_while_it_reads_the_cluster(running: LocalCluster, url: str):
+    """Otherwise the browser would keep reconnecting, and never load a large cluster."""
     with (
-        running.hang(user_agent="page", verb="watch", resource="pods"),
-        urlopen(f"{url}story", timeout=WAIT_S) as lines,
+        running.hang(user_agent="dashboard", verb="watch", resource="pods"),
+        urlopen(f"{url}events", timeout=WAIT_S) as lines,
     ):
         assert next(lines) == b"{}\n"
 

@@ -1,4 +1,4 @@
-"""LocalCluster, a Kubernetes cluster for tests, which can be used from every thread and event loop."""
+"""LocalCluster, the fake cluster for tests, which can be used from any thread and event loop."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_a_pod_runs_in_a_cluster_with_default_options():
         assert kube.wait("pod/web", "Running")["status"]["podIP"]
 
 
-async def test_blocking_clients_and_programs_work_inside_a_coroutine():
+async def test_blocking_clients_and_subprocesses_work_inside_a_coroutine():
     async with LocalCluster() as kube:
         with kube.env():
             config.load_kube_config()
@@ -112,7 +112,7 @@ def _use_and_stop(kube: LocalCluster, errors: multiprocessing.SimpleQueue[str]) 
         kube.list("pods")
     except RuntimeError as error:
         errors.put(str(error))
-    kube.stop()  # does not end the cluster of the parent
+    kube.stop()  # does not stop the cluster of the parent
 
 
 def test_a_forked_process_cannot_use_the_cluster_of_its_parent():
@@ -128,21 +128,21 @@ def test_a_forked_process_cannot_use_the_cluster_of_its_parent():
 
 
 def test_ctrl_c_ends_a_wait_and_the_cluster():
-    program = """
+    script = """
 from apiserver import LocalCluster
 with LocalCluster() as kube:
     print("started", flush=True)
     kube.wait("pod/nobody", "Running", timeout_s=1000)
 """
     pipe = subprocess.PIPE
-    with run_process([sys.executable, "-c", program], stdout=pipe, stderr=pipe, text=True) as child:
+    with run_process([sys.executable, "-c", script], stdout=pipe, stderr=pipe, text=True) as child:
         assert child.stdout.readline() == "started\n"
         child.send_signal(signal.SIGINT)
         _, errors = child.communicate(timeout=WAIT_S)
     assert errors.rstrip().endswith("KeyboardInterrupt")
 
 
-def test_env_directs_other_programs_to_this_cluster(monkeypatch: pytest.MonkeyPatch):
+def test_env_directs_subprocesses_to_this_cluster(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("KUBECONFIG", "/home/me/.kube/production")
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     before = dict(os.environ)
@@ -155,7 +155,7 @@ def test_env_directs_other_programs_to_this_cluster(monkeypatch: pytest.MonkeyPa
     assert not path.exists()
 
 
-def test_reset_restores_the_first_state():
+def test_reset_restores_the_baseline():
     with LocalCluster(time="auto") as kube:
         first = kube.dump("namespaces", "configmaps", "services", "nodes")
         kube.fail(status=500, verb="get")

@@ -1,9 +1,9 @@
-"""Writes the tables about Kubernetes, in apiserver/objects: kinds/schemas.json, kinds/resources.json, protobuf/messages.json.
+"""Generates the Kubernetes API tables kinds/schemas.json, kinds/resources.json and protobuf/messages.json.
 
-    python tools/build_kinds.py PACKAGES    write them; PACKAGES is a directory into which pip has installed kinds.txt
-    python tools/build_kinds.py --check     exit 1 if one was edited by hand, or is older than what it is made from
+    python tools/build_kinds.py PACKAGES    generate them; PACKAGES is a directory into which pip installed kinds.txt
+    python tools/build_kinds.py --check     exit 1 if a table was edited by hand, or if its inputs have changed
 
-`make kinds` runs this. What no package has is written in kinds.toml.
+The tables are in apiserver/objects. `make kinds` runs this script. Facts that no package has are in kinds.toml.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ def build(packages: Path) -> None:
     types = schemas.build(json.loads(definitions.read_text())["$defs"], kinds, wire, present, go.go_names)
     write(MESSAGES, version, "messages", dict(sorted(wire.items())))
     write(RESOURCES, version, "resources", served)
-    write(SCHEMAS, version, "definitions", types)
+    write(SCHEMAS, version, "types", types)
 
 
 def write(target: Path, version: str, key: str, table: dict[str, Any]) -> None:
-    """One entry a line, so that a change is seen."""
+    """Writes a table with one entry per line, for readable diffs."""
     lines = [f"{json.dumps(name)}:{json.dumps(entry, separators=(',', ':'))}" for name, entry in table.items()]
     body = f'"{key}":{{\n' + ",\n".join(lines) + "\n}}\n"
     target.write_text(f'{{"kubernetes":"{version}","hash":"{hash_of(body)}",{body}')
@@ -54,7 +54,7 @@ def write(target: Path, version: str, key: str, table: dict[str, Any]) -> None:
 
 
 def hash_of(body: str) -> str:
-    """Of a table and of everything that it is made from: a change of either shows that they do not belong together."""
+    """Hashes a table together with the generator's sources, so that a change of either is detected."""
     return hashlib.sha256(b"".join((HERE / name).read_bytes() for name in SOURCES) + body.encode()).hexdigest()[:16]
 
 

@@ -19,6 +19,21 @@ SUFFIXES = (".py", ".md", ".js", ".mjs", ".html", ".css", ".toml", ".yml", ".yam
 NOT_OURS = ("findings/", "kvcluster/pb/", "apiserver/dashboard/static/lib/", "tools/check_vocabulary.py")
 """Files about other software, generated and vendored files, and this list."""
 
+CEL_CALLERS = (
+    "apiserver/objects/kinds/admissionregistration/",
+    "apiserver/objects/kinds/custom/expressions.py",
+    "apiserver/objects/placement/device_expressions.py",
+)
+"""Modules that use a compiled CEL expression, which CEL calls a program."""
+OPENAPI_MODULES = (
+    "apiserver/objects/kinds/apiextensions/custom_resource_definition.py",
+    "apiserver/objects/kinds/documents/",
+    "apiserver/objects/meta/structural/rules.py",
+    "apiserver/objects/protobuf/gnostic.py",
+    "tests/apiserver/objects/kinds/documents/",
+)
+"""Modules that use the keyword `definitions` of OpenAPI and JSON Schema."""
+
 
 class Term(NamedTuple):
     """A replaced word, as a pattern over lower-case words; what to write instead; and paths where the word is right."""
@@ -32,8 +47,19 @@ TERMS = (
     Term(r"(sub)?folders?", "directory"),
     Term(r"refus(e[sd]?|ing|als?)", "reject, deny"),
     Term(r"(un)?answer(s|ed|ing)?", "response, respond, result", ("apiserver/nodes/proxy/dns_server.py",)),
-    Term(r"programs?", "process, client, operator, binary, workload", ("apiserver/objects/meta/cel/",)),
-    Term(r"definitions?", "CRD", ("apiserver/objects/kinds/documents/", "tools/build_kinds.py")),
+    Term(
+        r"programs?",
+        "process, client, operator, binary, workload",
+        (
+            "apiserver/objects/meta/cel/",
+            *CEL_CALLERS,
+        ),
+    ),
+    Term(
+        r"definitions?",
+        "CRD",
+        (*OPENAPI_MODULES, "tools/", "examples/third_party/ansible.yaml"),
+    ),
     Term(r"majorit(y|ies)", "quorum", ("kvcluster/raft/quorum.py",)),
     Term(r"this machine", "the host, localhost"),
     Term(r"processors?", "CPU, core"),
@@ -47,6 +73,7 @@ TERMS = (
 )
 EXCEPTIONS = re.compile(
     r"connections? (is |are |was |were )?refused|refus\w+ (\w+ )?connections?|refused stream|custom resource definitions?"
+    r"|(column|configuration|port|hides previous) definitions?"
 )
 """Phrases in which a replaced word is the standard one."""
 

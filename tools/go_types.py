@@ -1,9 +1,11 @@
-"""Struct types of a Go program, read from its binary: fields, tags, and which fields are pointers.
+"""Reads the struct types of a Go binary: fields, tags, and which fields are pointers.
 
-A Go binary carries the types that its reflection may meet, tags included. kubectl's has nearly every type of
-Kubernetes' API, and with them two facts that no published schema has: whether a field is a pointer, and whether its
-zero value is left out of JSON. A build-time tool for messages.py; reads amd64 and arm64 ELF files of Go 1.22 and
-later that are not position independent (kubectl is not), by the layout in Go's internal/abi.
+A Go binary contains type metadata for reflection, including struct tags. kubectl has nearly every type of the
+Kubernetes API, and with them two facts that no published schema has: whether a field is a pointer, and whether its zero
+value is omitted from JSON.
+
+This is a build-time tool for messages.py. It reads amd64 and arm64 ELF files of Go 1.22 and later that are not position
+independent (kubectl is not), by the layout in Go's internal/abi.
 
     for struct in read_structs(path): struct.package, struct.name, struct.fields
 """
@@ -22,7 +24,7 @@ _TYPE_SIZE, _FIELD_SIZE = 48, 24
 
 
 class GoType(NamedTuple):
-    """kind: Go's reflect.Kind; elem: address of what it points to or holds; fields: of a struct."""
+    """kind: Go's reflect.Kind. elem: the address of the element type. fields: the fields of a struct."""
 
     kind: int
     name: str
@@ -105,7 +107,7 @@ class GoBinary:
         return made
 
     def structs(self) -> Iterator[GoType]:
-        """Every struct that can be reached from the table of types."""
+        """Yields every struct that is reachable from the type table."""
         _, offset, length = self._sections[".typelink"]
         waiting: list[Any] = [
             self._base + value for (value,) in struct.iter_unpack("<i", self._data[offset : offset + length])

@@ -1,7 +1,7 @@
-"""How each message of Kubernetes' API is written in protobuf, from the Go types in kubectl.
+"""Derives the protobuf messages of the Kubernetes API from the Go types in kubectl.
 
-kubectl has no types of apiextensions and apiregistration: these messages are told in kinds.toml. The format is that of
-apiserver/objects/protobuf/table.py.
+kubectl has no types of apiextensions and apiregistration, so kinds.toml lists those messages.
+apiserver/objects/protobuf/table.py describes the output format.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Messages = dict[str, dict[str, str]]
 
 
 def message_name(type_: GoType) -> str:
-    """core.v1.Pod of Pod in k8s.io/api/core/v1; "" for what is no message of the API."""
+    """ "core.v1.Pod" for Pod in k8s.io/api/core/v1; "" for a type that is not an API message."""
     found = PACKAGE.fullmatch(type_.package)
     return f"{found[1]}.{found[2]}.{type_.name.rpartition('.')[2]}" if found else ""
 
@@ -34,7 +34,7 @@ def message_name(type_: GoType) -> str:
 class GoMessages:
     """messages: {message: {field: "number type"}}. present: the fields of each that are structs, so that JSON always has them.
 
-    go_names: {message: {field: Go's name of its type}}, for texts, lists and maps whose types have names, such as v1.Protocol.
+    go_names: {message: {field: Go's name of its type}}, for strings, lists and maps whose types have names, such as v1.Protocol.
     """
 
     def __init__(self, binary: GoBinary) -> None:
@@ -48,7 +48,7 @@ class GoMessages:
         self.messages = self._stable()
 
     def _stable(self) -> Messages:
-        """The messages of stable versions, and those that they contain, which can be of others."""
+        """The messages of stable API versions, and those that they contain, which may be of other versions."""
         found: Messages = {}
         waiting = [name for name in self.messages if re.search(r"\.v\d+\.", name)]
         while waiting:

@@ -1,7 +1,7 @@
-"""What discovery says of each served resource, from the classes of lightkube-models and from kinds.toml.
+"""Derives the discovery data of each served resource from lightkube-models and kinds.toml.
 
-The format is that of apiserver/objects/kinds/declare.py. Only stable versions are taken: the others are off by default in
-Kubernetes.
+apiserver/objects/kinds/declare.py reads the output. Only stable versions are included, because Kubernetes disables the
+others by default.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ VERBS = {"post": "create", "put": "update"}
 
 
 def read_classes(directory: Path) -> list[Facts]:
-    """The arguments of each ApiInfo(…) in the modules, and whether the resource is in namespaces."""
+    """The arguments of each ApiInfo(…) in the modules, and whether the resource is namespaced."""
     found = []
     for path in sorted(directory.glob("*_v?.py")):
         for node in ast.parse(path.read_text()).body:
@@ -26,8 +26,8 @@ def read_classes(directory: Path) -> list[Facts]:
                     for part in ast.walk(node)
                     if isinstance(part, ast.Call) and "ApiInfo" in ast.unparse(part.func)
                 )
-                said = {word.arg: _value(word.value) for word in call.keywords}
-                found.append({**said, "namespaced": "Namespaced" in ast.unparse(node.bases[0])})
+                info = {word.arg: _value(word.value) for word in call.keywords}
+                found.append({**info, "namespaced": "Namespaced" in ast.unparse(node.bases[0])})
     return found
 
 
@@ -35,38 +35,38 @@ def _value(node: ast.expr) -> Any:
     return [_value(part) for part in node.args] if isinstance(node, ast.Call) else ast.literal_eval(node)
 
 
-def resource_name(said: Facts) -> str:
-    """apps/v1 deployments: also for their subresources."""
-    group, version, _ = said.get("parent") or said["resource"]
-    return f"{group}/{version} {said['plural']}".removeprefix("/")
+def resource_name(info: Facts) -> str:
+    """A name such as "apps/v1 deployments". A subresource has the name of its resource."""
+    group, version, _ = info.get("parent") or info["resource"]
+    return f"{group}/{version} {info['plural']}".removeprefix("/")
 
 
-def verbs_of(said: Facts) -> list[str]:
-    return sorted({VERBS.get(verb, verb) for verb in said["verbs"] if not verb.startswith("global_")})
+def verbs_of(info: Facts) -> list[str]:
+    return sorted({VERBS.get(verb, verb) for verb in info["verbs"] if not verb.startswith("global_")})
 
 
 def build(classes: list[Facts], by_hand: Facts) -> Facts:
     """{"apps/v1 deployments": {"kind", "singular", …, "subresources": {name: [kind, verbs, group, version]}}}"""
     built: Facts = {}
-    for said in classes:
-        if "action" in said:
+    for info in classes:
+        if "action" in info:
             continue
-        name, kind = resource_name(said), said["resource"][2]
-        verbs = by_hand["verbs"].get(name) or verbs_of(said)
+        name, kind = resource_name(info), info["resource"][2]
+        verbs = by_hand["verbs"].get(name) or verbs_of(info)
         entry = built[name] = {"kind": kind, "singular": kind.lower(), "verbs": verbs}
-        if said["namespaced"]:
+        if info["namespaced"]:
             entry["namespaced"] = True
         for key in ("shortNames", "categories"):
-            if said["plural"] in by_hand[key]:
-                entry[key] = by_hand[key][said["plural"]].split()
+            if info["plural"] in by_hand[key]:
+                entry[key] = by_hand[key][info["plural"]].split()
     for name, subresources in by_hand["streams"].items():
         built[name]["subresources"] = {sub: [kind, verbs, "", ""] for sub, (kind, *verbs) in subresources.items()}
-    for said in classes:
-        if "action" in said:
-            group, version, kind = said["resource"]
-            own = [group, version] == said["parent"][:2]
-            written = [kind, verbs_of(said), *(("", "") if own else (group, version))]
-            built[resource_name(said)].setdefault("subresources", {})[said["action"]] = written
+    for info in classes:
+        if "action" in info:
+            group, version, kind = info["resource"]
+            own = [group, version] == info["parent"][:2]
+            written = [kind, verbs_of(info), *(("", "") if own else (group, version))]
+            built[resource_name(info)].setdefault("subresources", {})[info["action"]] = written
     for entry in built.values():
         if "subresources" in entry:
             entry["subresources"] = dict(sorted(entry["subresources"].items()))

@@ -1,6 +1,6 @@
-"""The types of the served resources, from the OpenAPI definitions of kubernetes-validate.
+"""Derives the types of the served resources from the OpenAPI schemas of kubernetes-validate.
 
-The format is that of apiserver/objects/meta/schema.py.
+apiserver/objects/meta/schema.py describes the output format.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ Facts = dict[str, Any]
 PREFIXES = re.compile(
     r"io\.k8s\.(api|apiextensions-apiserver\.pkg\.apis|kube-aggregator\.pkg\.apis|apimachinery\.pkg\.apis|apimachinery\.pkg)\."
 )
-# Bodies that are no resource of their own: of subresources, of options and of answers.
+# Bodies that are not resources: those of subresources, options and responses.
 EXTRA_ROOTS = [
     "autoscaling.v1.Scale",
     "policy.v1.Eviction",
@@ -38,14 +38,14 @@ PRIMITIVES = {
     "meta.v1.MicroTime": "microtime",
     "meta.v1.FieldsV1": "raw",
     "runtime.RawExtension": "raw",
-    # Any JSON, or a schema or something else: without a structure that this table can say.
+    # Arbitrary JSON, or a union with a schema. This table cannot describe their structure.
     "apiextensions.v1.JSON": "raw",
     "apiextensions.v1.JSONSchemaPropsOrArray": "raw",
     "apiextensions.v1.JSONSchemaPropsOrBool": "raw",
     "apiextensions.v1.JSONSchemaPropsOrStringArray": "raw",
 }
 FORMATS = {"int32", "int64", "double"}
-# Defaults of fields by which the items of a list are told apart.
+# Defaults of the fields that are list map keys.
 KEY_DEFAULTS = {
     ("core.v1.ContainerPort", "protocol"): "TCP",
     ("core.v1.LocalObjectReference", "name"): "",
@@ -54,7 +54,7 @@ KEY_DEFAULTS = {
 
 
 def short_name(name: str) -> str:
-    """core.v1.Pod of io.k8s.api.core.v1.Pod, meta.v1.ObjectMeta of apimachinery's."""
+    """ "core.v1.Pod" for io.k8s.api.core.v1.Pod, "meta.v1.ObjectMeta" for apimachinery's ObjectMeta."""
     return PREFIXES.sub("", name, count=1)
 
 
@@ -89,7 +89,7 @@ def names_in(text: str) -> list[str]:
 
 
 def embedded_in(name: str, messages: Messages) -> list[str]:
-    """A message and those whose fields are its own in JSON."""
+    """A message, and the messages that JSON inlines into it."""
     inline = [text.partition(" inline ")[2] for text in messages.get(name, {}).values()]
     return [name, *(found for inner in inline if inner for found in embedded_in(inner, messages))]
 
@@ -107,20 +107,20 @@ def prefixes_in(name: str, messages: Messages, prefix: str = "") -> dict[str, st
 
 
 def build(
-    definitions: Facts, kinds: list[str], messages: Messages, present: dict[str, list[str]], go_names: Messages
+    openapi_schemas: Facts, kinds: list[str], messages: Messages, present: dict[str, list[str]], go_names: Messages
 ) -> Facts:
-    """The types that kinds ("core.v1.Pod") and their lists reach, by name."""
-    known = {short_name(name): definition for name, definition in definitions.items()}
+    """The types that are reachable from the kinds ("core.v1.Pod") and their lists, by name."""
+    known = {short_name(name): type_schema for name, type_schema in openapi_schemas.items()}
     found: Facts = {}
     waiting = EXTRA_ROOTS + [name for kind in kinds for name in (kind, f"{kind}List") if name in known]
     while waiting:
         name = waiting.pop()
         if name in found:
             continue
-        definition = known[name]
+        type_schema = known[name]
         fields = {
             field: short_field(name, field, schema)
-            for field, schema in sorted(definition.get("properties", {}).items())
+            for field, schema in sorted(type_schema.get("properties", {}).items())
         }
         waiting += [inner for field in fields.values() for inner in names_in(str(field))]
         parts = embedded_in(name, messages)
@@ -129,8 +129,8 @@ def build(
         named = {field: text for part in parts for field, text in go_names.get(part, {}).items() if field in fields}
         prefixes = {field: text for field, text in prefixes_in(name, messages).items() if field in fields}
         rest = {
-            "r": definition.get("required"),
-            "a": 1 if definition.get("x-kubernetes-map-type") == "atomic" else None,
+            "r": type_schema.get("required"),
+            "a": 1 if type_schema.get("x-kubernetes-map-type") == "atomic" else None,
             "p": sorted(field for field in structs if names_in(str(fields.get(field)))),
             "z": sorted(zeros & {*fields}),
             "g": dict(sorted(named.items())),
@@ -141,6 +141,6 @@ def build(
 
 
 def package_of(resource: str) -> str:
-    """Where the types of a resource stand: core.v1 of "v1 pods", rbac.v1 of "rbac.authorization.k8s.io/v1 roles"."""
+    """The package of a resource's types: core.v1 for "v1 pods", rbac.v1 for "rbac.authorization.k8s.io/v1 roles"."""
     group, _, version = resource.partition(" ")[0].rpartition("/")
     return f"{group.partition('.')[0] or 'core'}.{version}"

@@ -1,1 +1,1 @@
-"""What an object is: operations on objects of every kind (meta), the built-in kinds (kinds), their binary form (protobuf)."""
+"""API objects: generic API machinery (meta), built-in kinds (kinds), pod helpers (placement) and protobuf."""

@@ -1,9 +1,9 @@
-"""How the API server, its nodes and their clients exchange data besides plain HTTP. Each module can be used on its own.
+"""Streaming and transport protocols between the API server, nodes and clients. Each module can be used on its own.
 
-upgrading       turns the connection of an HTTP request into one of another protocol
-web_sockets     the server's side of a WebSocket
-spdy            SPDY, the protocol of `kubectl exec` and `port-forward`, without I/O
-forwarding      ports of this machine that lead elsewhere, for TCP and UDP
-kubelet_socket  how the API server reaches a kubelet on this machine
-pod_usage       the CPU and memory that pods use, as a kubelet reports it
+upgrading       HTTP connection upgrades
+web_sockets     the server side of a WebSocket
+spdy            SPDY, the protocol of `kubectl exec` and `port-forward`, sans I/O
+forwarding      TCP and UDP port forwarding from the host
+kubelet_socket  the Unix socket through which the API server reaches a local kubelet
+pod_usage       the CPU and memory usage of pods, as a kubelet reports it
 """

@@ -1,4 +1,4 @@
-"""Ports of this machine that lead to pods, for browsers and other programs outside the node."""
+"""TCP and UDP port forwarding from the host to pods, for browsers and other clients outside the node."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from kvcluster.process.listening import BACKLOG
 _CHUNK_BYTES = 1 << 18
 _MAX_DATAGRAM_BYTES = 65536
 MAX_CLIENTS = 256
-"""Limit of clients of one UDP port. UDP has no end of a connection, so a new client replaces the one that was idle longest."""
+"""Maximum number of clients of one UDP port. UDP is connectionless, so a new client evicts the longest idle one."""
 
 POD_CLIENTS = IPv4Network("127.244.0.0/16")
-"""Addresses of this machine's loopback interface that belong to pods. The API server trusts these clients less."""
+"""The host's loopback addresses that belong to pods. The API server trusts these clients less."""
 
 NewSocket = Callable[..., socket.socket]
 """Makes a non-blocking socket; argument: its type, by default socket.SOCK_STREAM."""
@@ -29,7 +29,7 @@ ConnectDatagrams = Callable[[str, int], socket.socket]
 
 
 def new_local_socket(kind: int = socket.SOCK_STREAM) -> socket.socket:
-    """Returns a non-blocking IPv4 socket of this machine's network."""
+    """Returns a non-blocking IPv4 socket in the host's network."""
     made = socket.socket(type=kind)
     made.setblocking(False)
     return made
@@ -65,18 +65,18 @@ async def connect_socket(
 
 def is_pod(address: str) -> bool:
     """Whether this address of a client is in POD_CLIENTS. "": the client has none."""
-    address = address.removeprefix("::ffff:")  # as servers for IPv4 and IPv6 see it
+    address = address.removeprefix("::ffff:")  # as dual-stack servers see it
     return address.startswith("127.") and IPv4Address(address) in POD_CLIENTS
 
 
 async def connect_for_pod(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connects from this machine on behalf of a pod. A server on this machine sees an address in POD_CLIENTS. Raises OSError."""
+    """Connects from the host on behalf of a pod. A local server sees an address in POD_CLIENTS. Raises OSError."""
     made = new_local_socket()
     made.bind((str(POD_CLIENTS[1]), 0))
     try:
         return await connect_socket(made, host, port)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # it is not an address of this machine
+        if error.errno != errno.EINVAL:  # it is not a local address
             raise
     return await asyncio.open_connection(host, port)
 
@@ -89,19 +89,19 @@ async def forward(
     connect: called for each TCP client, whose connection is closed if it fails. connect_datagrams: called for each UDP client.
     """
     if opened.type == socket.SOCK_DGRAM and connect_datagrams is not None:
-        protocol = _Datagrams(partial(connect_datagrams, host, port))
+        protocol = _DatagramRelay(partial(connect_datagrams, host, port))
         transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: protocol, sock=opened)
         return transport
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
-            await carry(reader, writer, *await connect(host, port))
+            await relay(reader, writer, *await connect(host, port))
 
     return await asyncio.start_server(accept, sock=opened, backlog=BACKLOG)
 
 
-class _Datagrams(asyncio.DatagramProtocol):
-    """Passes datagrams on. Those that cannot be sent are lost, as on every network."""
+class _DatagramRelay(asyncio.DatagramProtocol):
+    """Relays datagrams. A datagram that cannot be sent is dropped."""
 
     def __init__(self, connect: Callable[[], socket.socket]) -> None:
         self._connect = connect
@@ -120,10 +120,10 @@ class _Datagrams(asyncio.DatagramProtocol):
         if len(self._clients) >= MAX_CLIENTS:
             self._close(next(iter(self._clients)))
         target = self._connect()
-        asyncio.get_running_loop().add_reader(target, self._answer, target, client)
+        asyncio.get_running_loop().add_reader(target, self._relay_reply, target, client)
         return target
 
-    def _answer(self, target: socket.socket, client: tuple[str, int]) -> None:
+    def _relay_reply(self, target: socket.socket, client: tuple[str, int]) -> None:
         with contextlib.suppress(OSError):
             self._transport.sendto(target.recv(_MAX_DATAGRAM_BYTES), client)
 
@@ -137,19 +137,19 @@ class _Datagrams(asyncio.DatagramProtocol):
             self._close(client)
 
 
-async def carry(
+async def relay(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
     other_reader: asyncio.StreamReader,
     other_writer: asyncio.StreamWriter,
 ) -> None:
-    """Copies data between two connections until both directions have ended, then closes the second connection."""
+    """Copies data between two connections until both directions reach EOF, then closes the second connection."""
     with contextlib.closing(other_writer):
         await asyncio.gather(_copy(reader, other_writer), _copy(other_reader, writer))
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Copies one direction to its end, and passes the end on. The other direction may continue."""
+    """Copies one direction until EOF, and propagates the half-close. The other direction may continue."""
     while data := await reader.read(_CHUNK_BYTES):
         writer.write(data)
         await writer.drain()

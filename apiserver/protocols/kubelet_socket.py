@@ -1,8 +1,8 @@
-"""The unix socket through which the API server reaches a kubelet. All simulated nodes share one.
+"""The Unix socket through which the API server reaches a kubelet. All simulated nodes share one.
 
-Only processes of the same user can open it; everybody else has to use the API server, which checks permissions. Each Node names
-the socket and its machine in annotations. Its server (streaming.KubeletServer) is created with the first connection, because
-aiohttp takes 0.2 s to load, and few tests read logs.
+Only processes of the same user can open it; other clients must use the API server, which authorizes them. Each Node
+names the socket and its host in annotations. The server (streaming.KubeletServer) is created on the first connection,
+because aiohttp takes 0.2 s to import, and few tests read logs.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from kvcluster.process.private_dir import PrivateDir
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
 HOST_ANNOTATION = "nodes.kvcluster/kubelet-host"
 SOCKET_NAME = "kubelet.sock"
-"""The API server connects only to sockets of this name, so that a changed Node cannot make it connect to another program."""
+"""The API server connects only to sockets of this name, so that a modified Node cannot redirect it to another process.
+"""
 
 PROBE_S = 1.0
 
@@ -31,7 +32,7 @@ def socket_annotations(path: str) -> dict[str, str]:
 
 
 def has_kubelet(node: Object) -> bool:
-    """Whether a kubelet runs the node, as far as can be seen from here: True for one that has ended on another machine."""
+    """Whether a kubelet runs the node, as far as this host can tell: True for one that has exited on another host."""
     annotations = node["metadata"].get("annotations") or {}
     if annotations.get(HOST_ANNOTATION) != socket.gethostname():
         return bool(((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion"))
@@ -67,7 +68,7 @@ class KubeletSocket:
         self._directory: PrivateDir | None = None
 
     async def open(self, build: Callable[[], ConnectionServer]) -> Path:
-        """Ends all connections, and returns the socket's path. build: creates the server of new connections."""
+        """Closes all connections, and returns the socket's path. build: creates the server for new connections."""
         await self.disconnect()
         self._build = build
         if self._directory is None:
@@ -84,13 +85,13 @@ class KubeletSocket:
         return self._server.connect()
 
     async def disconnect(self) -> None:
-        """Ends all connections."""
+        """Closes all connections."""
         server, self._server = self._server, None
         if server is not None:
             await server.stop()
 
     async def close(self) -> None:
-        """Removes the socket. May be called twice."""
+        """Removes the socket. Idempotent."""
         if self._listener is not None:
             self._listener.close()
             self._listener = None

@@ -1,4 +1,4 @@
-"""The CPU and memory that containers use, in the format of the kubelet's /stats/summary, without what `kubectl top` ignores."""
+"""Container CPU and memory usage in the kubelet's Summary API (/stats/summary): the fields that `kubectl top` uses."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 
 class ContainerUsage(NamedTuple):
-    """cpu_nanos: billionths of a core. memory_bytes: the working set."""
+    """cpu_nanos: nanocores. memory_bytes: the working set."""
 
     cpu_nanos: int
     memory_bytes: int

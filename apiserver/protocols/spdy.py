@@ -1,16 +1,16 @@
-"""A SPDY/3.1 connection, without I/O.
+"""A SPDY/3.1 connection as a sans-I/O state machine.
 
     connection = SpdyConnection()
     stream = connection.open({"streamtype": "stdin"})       # clients only
     for event in connection.receive(data):                  # Opened, Received, Reset
         connection.accept(event.stream)                     # servers only, for Opened
         connection.send(event.stream, b"output", is_last=True)
-    socket.write(connection.take_output())                  # the frames of these calls, and answers to pings
+    socket.write(connection.take_output())                  # the frames of these calls, and ping replies
 
     control frame   1 | version 15 bits | type 16 bits | flags 8 bits | length 24 bits | content
     data frame      0 | stream 31 bits                 | flags 8 bits | length 24 bits | data
 
-HTTP/2 has replaced SPDY, but Kubernetes still uses it to run commands and to forward ports. Its programs do not use flow control,
+HTTP/2 has replaced SPDY, but Kubernetes still uses it for exec and port forwarding. Its components do not use flow control,
 so WINDOW_UPDATE frames are ignored. Source: SPDY protocol, draft 3.1.
 """
 
@@ -55,7 +55,7 @@ DICTIONARY = (
 
 
 class SpdyError(Exception):
-    """The other side does not speak SPDY/3.1."""
+    """The peer does not speak SPDY/3.1."""
 
 
 class Opened(NamedTuple):
@@ -67,7 +67,7 @@ class Opened(NamedTuple):
 
 
 class Received(NamedTuple):
-    """Data has arrived. is_last: the other side will send no more on this stream."""
+    """Data has arrived. is_last: the peer will send no more on this stream."""
 
     stream: int
     data: bytes
@@ -75,7 +75,7 @@ class Received(NamedTuple):
 
 
 class Reset(NamedTuple):
-    """The other side has aborted the stream."""
+    """The peer has aborted the stream."""
 
     stream: int
 
@@ -163,7 +163,7 @@ class SpdyConnection:
         self._output.append(struct.pack(">II", stream, is_last << 24 | len(data)) + data)
 
     def take_output(self) -> bytes:
-        """Returns the bytes to send to the other side, once."""
+        """Returns the bytes to send to the peer, once."""
         output, self._output = b"".join(self._output), []
         return output
 

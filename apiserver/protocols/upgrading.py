@@ -12,29 +12,29 @@ BUFFER_BYTES = 64 * 1024
 LINGER_S = 5.0
 
 
-class Connection(NamedTuple):
-    """An upgraded connection. response: the request's handler must return it at the end."""
+class UpgradedConnection(NamedTuple):
+    """An upgraded connection. response: the request handler must return it when it is done."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
     response: web.StreamResponse
 
     async def read(self) -> bytes:
-        """The next bytes; b"" when the client has hung up. Then the connection is closed."""
+        """Returns the next bytes, or b"" once the client has disconnected. The connection is then closed."""
         data = await self.reader.read(BUFFER_BYTES)
         if not data:
             self.writer.close()
         return data
 
     async def write(self, data: bytes) -> None:
-        """Returns when there is room for more. Raises ConnectionError if the client has hung up."""
+        """Writes with backpressure. Raises ConnectionError if the client has disconnected."""
         await _write(self.writer, data)
 
     async def hang_up(self) -> None:
-        """Ends the connection when the client has read everything.
+        """Closes the connection gracefully, after the client has read everything.
 
-        Data that the client still sends is dropped: unread data would reset the connection, and the client would lose the last
-        output.
+        Data that the client still sends is discarded: unread data would reset the connection, and the client would lose
+        the last output.
         """
         try:
             if not self.writer.is_closing() and self.writer.can_write_eof():
@@ -49,9 +49,10 @@ class Connection(NamedTuple):
 
 
 class _Upgraded(asyncio.StreamReaderProtocol):
-    """When the client hangs up, what it has sent before can still be read, and the request's handler goes on.
+    """Keeps received data readable, and the request handler running, after the client disconnects.
 
-    aiohttp would cancel the handler, so it is told only when the handler has ended. It cancels it when the server stops.
+    aiohttp would cancel the handler, so it is notified only after the handler has returned. It still cancels the
+    handler when the server stops.
     """
 
     def __init__(self, reader: asyncio.StreamReader, before: asyncio.BaseProtocol) -> None:
@@ -65,8 +66,8 @@ class _Upgraded(asyncio.StreamReaderProtocol):
         self._handler.add_done_callback(lambda _: self._before.connection_lost(error))
 
 
-async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> Connection:
-    """Answers with status 101 and these headers. Raises ConnectionError if the client has hung up."""
+async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> UpgradedConnection:
+    """Responds with status 101 and these headers. Raises ConnectionError if the client has disconnected."""
     response = web.StreamResponse(status=101, headers=headers)
     response.force_close()
     await response.prepare(request)
@@ -77,7 +78,9 @@ async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> Conne
     protocol = _Upgraded(reader, request.protocol)
     transport.set_protocol(protocol)
     protocol.connection_made(transport)
-    return Connection(reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop()), response)
+    return UpgradedConnection(
+        reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop()), response
+    )
 
 
 async def join(
@@ -87,10 +90,10 @@ async def join(
     writer: asyncio.StreamWriter,
     waits: bool = False,
 ) -> web.StreamResponse:
-    """Upgrades the client's connection, and passes bytes on to and from another one until one side hangs up.
+    """Upgrades the client's connection, and proxies bytes to and from a backend connection until one side disconnects.
 
-    The other side gets everything that was sent before. Its connection stays open for LINGER_S, or if `waits`, until it hangs up,
-    too: on a closed one, it would lose unread data as soon as it writes.
+    The backend gets everything that was sent before. Its connection stays open for LINGER_S or, if `waits`, until it
+    disconnects too: on a closed connection, it would lose unread data as soon as it writes.
     """
     try:
         client = await upgrade(request, headers)
@@ -114,7 +117,7 @@ async def join(
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Copies until the reader's side hangs up. When the writer's side has, the rest is dropped."""
+    """Copies until the reader's side disconnects. If the writer's side has disconnected, the rest is discarded."""
     is_read = True
     while data := await reader.read(BUFFER_BYTES):
         if is_read:
@@ -138,10 +141,12 @@ SOCKET_HEADER = "Sec-WebSocket-Protocol"
 
 
 def choose_protocol(request: web.BaseRequest, known: Sequence[str]) -> str | None:
-    """The protocol for an upgraded connection; None if the client offers only others.
+    """Negotiates the subprotocol of an upgraded connection; None if the client offers only unknown ones.
 
-    known: the server's, the best one first. It is taken if the client offers it, and otherwise the first that the client names. A
-    client without any gets "", if the server knows that. Source: Kubernetes apimachinery/pkg/util/httpstream/wsstream.
+    known: the server's protocols, the preferred one first. That one is chosen if the client offers it, and otherwise
+    the client's first known one. A client that offers none gets "", if the server knows that.
+
+    Upstream: apimachinery/pkg/util/httpstream/wsstream.
     """
     header = SPDY_HEADER if request.headers.get("Upgrade", "").lower() == "spdy/3.1" else SOCKET_HEADER
     texts = [text.strip() for value in request.headers.getall(header, []) for text in value.split(",")]
@@ -150,12 +155,12 @@ def choose_protocol(request: web.BaseRequest, known: Sequence[str]) -> str | Non
 
 
 def reject_protocol(request: web.BaseRequest, known: Sequence[str]) -> web.Response:
-    """The answer to a client that offers only protocols that the server does not know."""
+    """The response to a client that offers only unknown protocols."""
     offered = ", ".join(value for name in (SOCKET_HEADER, SPDY_HEADER) for value in request.headers.getall(name, []))
     text = f"the server does not speak the requested protocols: {offered}; it knows {', '.join(filter(None, known))}"
     return web.Response(status=403, text=text)
 
 
-async def upgrade_to_spdy(request: web.BaseRequest, protocol: str) -> Connection:
-    """See `upgrade`. protocol: the one inside SPDY."""
+async def upgrade_to_spdy(request: web.BaseRequest, protocol: str) -> UpgradedConnection:
+    """Upgrades to SPDY, like `upgrade`. protocol: the negotiated subprotocol."""
     return await upgrade(request, {"Connection": "Upgrade", "Upgrade": "SPDY/3.1", SPDY_HEADER: protocol})

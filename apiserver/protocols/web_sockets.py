@@ -1,6 +1,6 @@
-"""The server's side of a WebSocket (RFC 6455).
+"""The server side of a WebSocket (RFC 6455).
 
-Unlike with aiohttp's, everything that a client has sent can be read after it has hung up.
+Unlike with aiohttp's WebSocket, everything that a client has sent can still be read after it has disconnected.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from wsproto.events import BytesMessage, CloseConnection, Message, Ping, TextMes
 from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import generate_accept_token
 
-from apiserver.protocols.upgrading import LINGER_S, SOCKET_HEADER, Connection, upgrade
+from apiserver.protocols.upgrading import LINGER_S, SOCKET_HEADER, UpgradedConnection, upgrade
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024
 """A client that sends a longer message is disconnected. Source of the limit: Kubernetes."""
 
 
 class WebSocket:
-    """A connection that carries messages: text or bytes."""
+    """A WebSocket connection, which carries text and binary messages."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: UpgradedConnection) -> None:
         self._connection = connection
         self._frames = Frames(ConnectionType.SERVER)
         self._partial = bytearray()
@@ -35,11 +35,11 @@ class WebSocket:
 
     @property
     def response(self) -> web.StreamResponse:
-        """The request's handler must return it at the end."""
+        """The response that the request handler must return when it is done."""
         return self._connection.response
 
     async def read(self) -> bytes | None:
-        """The next message, text as UTF-8; None when the client has hung up."""
+        """The next message, a text message as UTF-8; None once the client has disconnected."""
         while not self._messages:
             if self._is_over or not (data := await self._connection.read()):
                 return None
@@ -48,7 +48,7 @@ class WebSocket:
                 if isinstance(event, Message):
                     self._add(event)
                 elif isinstance(event, Ping) and self._frames.state is ConnectionState.OPEN:
-                    with suppress(OSError):  # it has hung up, but has sent more before
+                    with suppress(OSError):  # the client has disconnected, but earlier messages are unread
                         await self._connection.write(self._frames.send(event.response()))
                 elif isinstance(event, CloseConnection):
                     self._end(event)
@@ -74,19 +74,19 @@ class WebSocket:
         writer.close()
 
     async def write(self, data: bytes, *, is_text: bool = False) -> None:
-        """Sends a message, and returns when there is room for more. Raises ConnectionError if the client has hung up."""
+        """Sends a message with backpressure. Raises ConnectionError if the client has disconnected."""
         if self._frames.state is not ConnectionState.OPEN:
             raise ConnectionResetError("the client has hung up")
         await self._connection.write(self._frames.send(_message(data, is_text)))
 
     def write_now(self, data: bytes, *, is_text: bool = False) -> None:
-        """Sends a message without waiting for room: see waiting_bytes. Does nothing if the client has hung up."""
+        """Sends a message without backpressure; see waiting_bytes. Does nothing if the client has disconnected."""
         if self._frames.state is ConnectionState.OPEN and not self._connection.writer.is_closing():
             self._connection.writer.write(self._frames.send(_message(data, is_text)))
 
     @property
     def waiting_bytes(self) -> int:
-        """The size of what the client has not read yet."""
+        """The number of buffered bytes that the client has not read yet."""
         return self._connection.writer.transport.get_write_buffer_size()
 
     def abort(self) -> None:
@@ -94,7 +94,7 @@ class WebSocket:
         self._connection.writer.transport.abort()
 
     async def close(self) -> None:
-        """Ends the connection when the client has read everything. Messages that it still sends are dropped."""
+        """Closes the connection after the client has read everything. Messages that it still sends are discarded."""
         try:
             if self._frames.state is ConnectionState.OPEN:
                 await self._connection.write(self._frames.send(CloseConnection(CloseReason.NORMAL_CLOSURE)))
@@ -112,7 +112,7 @@ def _message(data: bytes, is_text: bool) -> Message[Any]:
 
 
 async def upgrade_to_socket(request: web.BaseRequest, protocol: str) -> WebSocket:
-    """See `upgrade`. protocol: from choose_protocol. Raises HTTPBadRequest if the request is not a handshake."""
+    """Upgrades to a WebSocket. protocol: from choose_protocol. Raises HTTPBadRequest if the request is not a handshake."""
     key = request.headers.get("Sec-WebSocket-Key", "")
     if not key or request.headers.get("Sec-WebSocket-Version") != "13":
         raise web.HTTPBadRequest(text="a WebSocket needs a key and version 13", headers={"Sec-WebSocket-Version": "13"})

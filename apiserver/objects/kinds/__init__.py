@@ -1,8 +1,9 @@
-"""The kinds that the API server serves, and the discovery and OpenAPI documents that describe them.
+"""The built-in kinds that the API server serves, and their discovery and OpenAPI documents.
 
-Each directory is an API group, each module in it a kind; `builtin.py` lists them. `catalog` has all built-in kinds.
+Most directories are an API group, with one module for each kind. `builtin.py` lists the modules, and `catalog` holds
+their resources. Modules are imported lazily.
 
-Modules are loaded on first use.
+Upstream: pkg/apis (defaults and validation), pkg/registry (strategies), pkg/printers (tables).
 """
 
 from __future__ import annotations
@@ -44,34 +45,4 @@ if TYPE_CHECKING:
     from apiserver.objects.kinds.schemas import find_type, types
     from apiserver.objects.kinds.strategy import restore
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        **{
-            "builtin": ["BUILTIN", "catalog"],
-            "catalogs": ["GROUPS", "Catalog"],
-            "decoding": [
-                "FIELD_VALIDATIONS",
-                "WARN",
-                "check_type_meta",
-                "decode_body",
-                "decode_body_of",
-                "decode_object",
-                "decode_options",
-            ],
-            "documents.discovery": [
-                "AGGREGATED_MEDIA_TYPE",
-                "aggregated_discovery",
-                "api_group_list",
-                "api_versions",
-                "find_api_group",
-                "find_api_resource_list",
-            ],
-            "documents.openapi": ["OpenApiDocument", "openapi_document", "openapi_index", "openapi_v2_document"],
-            "metadata": ["Validator"],
-            "metrics": ["METRICS"],
-            "resource": ["Resource"],
-            "scaling": ["apply_scale", "scale_of", "validate_scale"],
-            "schemas": ["find_type", "types"],
-            "strategy": ["restore"],
-        },
-    )
+    __getattr__ = lazy_getattr(__name__)

@@ -1,4 +1,4 @@
-"""authentication.k8s.io/v1: reviews that tell which user sent a request or owns a token. They are never stored."""
+"""authentication.k8s.io/v1: TokenReview and SelfSubjectReview, which identify a user and are never stored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""authorization.k8s.io/v1: reviews that tell what a user may do. They are never stored."""
+"""authorization.k8s.io/v1: access reviews and rules reviews, which check permissions and are never stored."""
 
 from __future__ import annotations
 

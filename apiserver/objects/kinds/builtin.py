@@ -1,4 +1,4 @@
-"""The built-in kinds: all resources that Kubernetes 1.37 serves by default.
+"""The catalog of built-in kinds: all resources that Kubernetes 1.37 serves by default.
 
 To add a kind, write its module and add the module's name to MODULES.
 """

@@ -1,7 +1,7 @@
-"""A catalog: the resources that a server serves, found by plural name or by kind.
+"""`Catalog`: the set of served resources, with lookup by plural name or by kind, like a RESTMapper.
 
-`builtin.catalog` has the built-in resources. When custom resources are added, the server creates a new Catalog. A catalog never
-changes, so the discovery and OpenAPI documents are cached in it.
+`builtin.catalog` has the built-in resources. When custom resources are added, the server creates a new Catalog. A
+catalog is immutable, so it also caches the discovery and OpenAPI documents.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ If several groups have the same short name, kubectl uses the first."""
 
 
 class Catalog:
-    """Raises ValueError if two resources have the same name."""
+    """An immutable set of resources. Raises ValueError if two resources have the same name."""
 
     __slots__ = ("_by_group_version", "_by_kind", "_by_plural", "_groups", "_resources", "documents")
 
@@ -72,9 +72,9 @@ class Catalog:
         self.documents: dict[str, object] = {}  # cached by http/discovery.py and openapi.py
 
     def joined_by(self, others: Iterable[Resource]) -> Catalog:
-        """A catalog with these custom resources, too, except for those in a group version of this catalog.
+        """Returns a catalog that also has these custom resources, except those in a group version of this catalog.
 
-        If two have the same name, it has the first: two servers can accept one each at the same moment.
+        If two have the same name, the first wins: two API servers can accept conflicting CRDs concurrently.
         """
         more: dict[tuple[str, str, str], Resource] = {}
         for resource in others:
@@ -88,7 +88,7 @@ class Catalog:
         return self._by_plural.get((group, version, plural))
 
     def builtin(self, group: str, version: str, plural: str) -> Resource:
-        """A built-in resource: every server serves all of them."""
+        """Looks up a built-in resource, which every server serves."""
         return self._by_plural[group, version, plural]
 
     def find_kind(self, group: str, version: str, kind: str) -> Resource | None:

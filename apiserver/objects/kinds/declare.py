@@ -1,4 +1,4 @@
-"""Declares a built-in kind: its name, and how it differs from most kinds.
+"""`declare` builds the Resource of a built-in kind from its name and whatever differs from the defaults.
 
     RESOURCE = declare("apps/v1 daemonsets", table=table_of(NAME, AGE), tracks_generation=True, defaults=_default)
 
@@ -16,7 +16,7 @@ from typing import Any
 import orjson
 
 from apiserver.errors import Causes
-from apiserver.objects.kinds.features import drop_on_create, drop_on_update, unused_fields
+from apiserver.objects.kinds.features import disabled_fields, drop_on_create, drop_on_update
 from apiserver.objects.kinds.metadata import CheckName, Validator, update_validator
 from apiserver.objects.kinds.resource import Resource, Subresource
 from apiserver.objects.kinds.strategy import drop_status, keep_status, no_causes, no_update_causes, replace_status
@@ -48,12 +48,19 @@ def declare(
     any_finalizer: bool = False,
     **special: Any,
 ) -> Resource:
-    """The resource `name`: "<group>/<version> <plural>", for the core group "<version> <plural>".
+    """Builds the Resource of a built-in kind.
 
-    table: its columns in `kubectl get`. storage_name: its name in the keys of the store, by default the plural. check_name:
-    returns what is wrong with the name of an object. validate, validate_update: the rules of this kind; the rules of metadata
-    are added. any_finalizer: whether finalizers need no domain, as in all kinds of some groups. Raises KeyError for a resource
-    that Kubernetes does not have.
+    Args:
+        name: "<group>/<version> <plural>", or "<version> <plural>" for the core group.
+        table: The columns of `kubectl get`.
+        storage_name: The resource's name in store keys; by default the plural.
+        check_name: Returns the errors of an object's name.
+        validate: The kind's validation. Validation of metadata is added.
+        validate_update: The kind's validation of updates. Validation of metadata is added.
+        any_finalizer: Whether finalizers need no domain, as in all kinds of some groups.
+
+    Raises:
+        KeyError: Kubernetes has no such resource.
     """
     group_version, _, plural = name.partition(" ")
     group, _, version = group_version.rpartition("/")
@@ -79,7 +86,7 @@ def declare(
         "validate": Validator(validate, check_name, namespaced, any_finalizer or group in _ANY_FINALIZER),
         "validate_update": update_validator(validate_update),
     }
-    unused = unused_fields(known["kind"])
+    unused = disabled_fields(known["kind"])
     if unused:
         special["prepare_create"] = drop_on_create(special.get("prepare_create", drop_status), unused)
         special["prepare_update"] = drop_on_update(special.get("prepare_update", keep_status), unused)

@@ -1,10 +1,10 @@
-"""Decodes request bodies to objects, and reports unknown and duplicate fields as Kubernetes does.
+"""Decodes request bodies, with Kubernetes' server-side field validation of unknown and duplicate fields.
 
     obj, warnings = decode_body(PODS, body, field_validation="Warn")
 
-A body may leave out apiVersion and kind; values other than the resource's are rejected. Unknown and duplicate fields are
-dropped. The query parameter fieldValidation decides how they are reported: Ignore (not at all), Warn (in Warning headers; the
-default) or Strict (BadRequest). A value of a wrong type is always a BadRequest.
+A body may omit apiVersion and kind; values other than the resource's are rejected. Unknown and duplicate fields are
+dropped. The query parameter fieldValidation decides how they are reported: Ignore (not at all), Warn (in Warning
+headers; the default) or Strict (BadRequest). A value of a wrong type is always a BadRequest.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ def decode_object(
     """Converts a parsed object (a body, or the result of a patch) to canonical form in place; returns the warnings.
 
     parsed: the parsed body, or the duplicate fields of the patch. known: the object before the change, in canonical form; its
-    parts replace equal ones of `obj`, which are not checked again. Raises BadRequest.
+    values replace equal ones of `obj`, which are not checked again. Raises BadRequest.
     """
     metadata = obj.get("metadata")
     if isinstance(metadata, dict) and metadata.get("managedFields") == []:
@@ -134,9 +134,9 @@ def decode_object(
 
 
 def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custom: bool) -> list[str]:
-    """Texts for duplicate and unknown fields, in the order in which Kubernetes reports them.
+    """Messages for duplicate and unknown fields, in the order in which Kubernetes reports them.
 
-    For a built-in kind, this is their order in the JSON text, and duplicates inside of unknown fields are not reported. For
+    For a built-in kind, this is their order in the JSON body, and duplicates inside of unknown fields are not reported. For
     custom resources and patches, duplicate fields come first.
     """
     if not isinstance(parsed, Decoded) or is_custom or not parsed.duplicates:
@@ -161,7 +161,7 @@ def _decode(
 
 
 def _check_custom_type(obj: dict[str, Any], group: str, version: str, kind: str) -> None:
-    """Rejects another apiVersion or kind in the body of a custom resource. Kubernetes has special texts for them."""
+    """Rejects another apiVersion or kind in the body of a custom resource. Kubernetes has special messages for them."""
     expected = join_api_version(group, version)
     given_kind, given_version = obj.get("kind") or kind, obj.get("apiVersion") or expected
     if not isinstance(given_kind, str) or not isinstance(given_version, str):

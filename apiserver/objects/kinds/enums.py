@@ -1,11 +1,11 @@
-"""The values of types that are lists of texts, for the rules of kinds and for `kubectl explain`.
+"""The values of Kubernetes' string enums, for validation and for `kubectl explain`.
 
-They are in the order of Kubernetes' error messages. Source: the constants of types that Kubernetes' k8s.io/api marks as enum.
+They are in the order of Kubernetes' error messages. Upstream: the constants of the types that k8s.io/api marks as enum.
 """
 
 from __future__ import annotations
 
-_TEXTS = {
+_ENUMS = {
     "v1.AddressType": "FQDN IPv4 IPv6",
     "v1.CompletionMode": "Indexed NonIndexed",
     "v1.ConcurrencyPolicy": "Allow Forbid Replace",
@@ -57,7 +57,7 @@ _TEXTS = {
     "v1.UnsatisfiableConstraintAction": "DoNotSchedule ScheduleAnyway",
     "v1.VolumeBindingMode": "Immediate WaitForFirstConsumer",
 }
-_VALUES = {name: tuple(text.split()) for name, text in _TEXTS.items()}
+_VALUES = {name: tuple(text.split()) for name, text in _ENUMS.items()}
 
 
 def enum(go_name: str) -> tuple[str, ...]:

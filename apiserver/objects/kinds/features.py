@@ -1,6 +1,6 @@
-"""Removes the fields of features that Kubernetes has, but that are off by default, so that nothing can depend on them.
+"""Drops the fields of feature gates that are disabled by default, so that nothing can depend on them.
 
-As in Kubernetes, a write keeps such a field if the stored object already uses it.
+As in Kubernetes, an update keeps such a field if the stored object already uses it.
 """
 
 from __future__ import annotations
@@ -46,18 +46,20 @@ _OFF: Mapping[str, tuple[str, ...]] = {
 """{kind: paths of fields; "*" stands for all items of a list or map}"""
 
 
-def unused_fields(kind: str) -> tuple[tuple[str, ...], ...]:
-    """The paths of the kind's fields that belong to features that are off."""
+def disabled_fields(kind: str) -> tuple[tuple[str, ...], ...]:
+    """The paths of the kind's fields whose feature gates are disabled."""
     pod = _POD_SPECS.get(kind)
     paths = (*_OFF.get(kind, ()), *((f"{pod}.{field}" for field in _POD_FIELDS) if pod else ()))
     return tuple(tuple(path.split(".")) for path in paths)
 
 
-def drop_on_create(prepare: Callable[[Object], None], unused: tuple[tuple[str, ...], ...]) -> Callable[[Object], None]:
-    """A prepare_create hook that also removes the unused fields."""
+def drop_on_create(
+    prepare: Callable[[Object], None], disabled: tuple[tuple[str, ...], ...]
+) -> Callable[[Object], None]:
+    """A prepare_create hook that also drops the disabled fields."""
 
     def hook(obj: Object) -> None:
-        for path in unused:
+        for path in disabled:
             _drop(obj, path)
         prepare(obj)
 
@@ -65,12 +67,12 @@ def drop_on_create(prepare: Callable[[Object], None], unused: tuple[tuple[str, .
 
 
 def drop_on_update(
-    prepare: Callable[[Object, Object], None], unused: tuple[tuple[str, ...], ...]
+    prepare: Callable[[Object, Object], None], disabled: tuple[tuple[str, ...], ...]
 ) -> Callable[[Object, Object], None]:
-    """A prepare_update hook that also removes the unused fields that the old object does not have."""
+    """A prepare_update hook that also drops the disabled fields, unless the old object has them."""
 
     def hook(obj: Object, old: Object) -> None:
-        for path in unused:
+        for path in disabled:
             if obj.get(path[0]) is not old.get(path[0]) and _has(obj, path) and not _has(old, path):
                 _drop(obj, path)
         prepare(obj, old)

@@ -1,7 +1,8 @@
-"""Validates single values: numbers, percentages, names, addresses, paths, choices.
+"""Validates single field values: numbers, percentages, names, addresses, paths and enums.
 
-Each function takes a value and its path, and returns what is wrong with it; an empty list means that it is valid.
-The texts are those of Kubernetes (apimachinery util/validation, pkg/apis/core/validation).
+Each function takes a value and its field path, and returns its errors; an empty list means that the value is valid.
+
+Upstream, including the messages: apimachinery util/validation, pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -61,29 +62,29 @@ def too_many(path: str, count: int, limit: int) -> Cause:
 
 
 def check_all(value: str, path: str, check: Callable[[str], list[str]]) -> list[Cause]:
-    """The problems that `check` finds in the value, as causes."""
+    """Converts the errors that `check` finds in the value to causes."""
     return [invalid(path, value, why) for why in check(value)]
 
 
 def needs(value: Any, path: str, check: Callable[[str], list[str]]) -> list[Cause]:
-    """A required string that `check` accepts."""
+    """Validates a required string with `check`."""
     return check_all(value, path, check) if value else [missing(path)]
 
 
 def optional(value: Any, path: str, check: Callable[[str], list[str]]) -> list[Cause]:
-    """A string that `check` accepts, or none."""
+    """Validates an optional string with `check`."""
     return check_all(value, path, check) if value else []
 
 
 def each(items: Iterable[Any] | None, path: str, check: Callable[[Any, str], Causes]) -> list[Cause]:
-    """A list whose items are valid. check(item, path of the item) returns what is wrong with one."""
+    """Validates each item of a list. check(item, path of the item) returns the item's errors."""
     return [cause for index, item in enumerate(items or ()) for cause in check(item, f"{path}[{index}]")]
 
 
-def in_go(obj: Object, **fields: Any) -> Object:
-    """The object as messages show structs of Go: with all fields, whose names begin with capital letters.
+def as_go_struct(obj: Object, **fields: Any) -> Object:
+    """The object as error messages show a Go struct: with all fields, and capitalized field names.
 
-    fields: their names, in Go's order, and the values that stand for missing ones.
+    fields: the field names in Go's order, with their zero values.
     """
     return {name[0].upper() + name[1:]: obj.get(name, value) for name, value in fields.items()}
 
@@ -105,7 +106,7 @@ def dns_subdomain(value: str, path: str) -> list[Cause]:
 
 
 def csi_driver(name: str, path: str) -> list[Cause]:
-    """The name of a storage driver."""
+    """Validates the name of a CSI driver."""
     if not name:
         return [missing(path)]
     causes = [too_long(path, 63)] if len(name) > 63 else []
@@ -113,7 +114,7 @@ def csi_driver(name: str, path: str) -> list[Cause]:
 
 
 def domain_path(text: str, path: str) -> list[Cause]:
-    """A name in a domain, such as "acme.io/foo"."""
+    """Validates a domain-prefixed path, such as "acme.io/foo"."""
     domain, _, rest = text.partition("/")
     if not text:
         return [missing(path)]
@@ -126,7 +127,7 @@ def domain_path(text: str, path: str) -> list[Cause]:
 
 
 def unique(value: Hashable, path: str, seen: set[Any]) -> list[Cause]:
-    """A value that is not in `seen`. It is added there."""
+    """Rejects a value that is in `seen`, and adds it there."""
     if value in seen:
         return [duplicate(path, value)]
     seen.add(value)
@@ -138,7 +139,7 @@ def not_negative(value: int | None, path: str) -> list[Cause]:
 
 
 def none_negative(obj: Object, path: str, *fields: str) -> list[Cause]:
-    """Fields of an object at `path`, each missing or not negative."""
+    """Validates that these optional fields of the object at `path` are not negative."""
     return [cause for field in fields for cause in not_negative(obj.get(field), f"{path}.{field}")]
 
 
@@ -147,19 +148,19 @@ def port_number(number: int, path: str) -> list[Cause]:
 
 
 def service_port(number: int, path: str) -> list[Cause]:
-    """The port of a Service that the API server calls."""
+    """Validates the port of a Service that the API server calls."""
     return [] if 1 <= number <= 65535 else [invalid(path, number, f"port is not valid: {PORT_RANGE}")]
 
 
 def port(value: int | str, path: str) -> list[Cause]:
-    """A port: its number, or its name in the container."""
+    """Validates a port number, or the name of a container port."""
     return check_all(value, path, check_port_name) if isinstance(value, str) else port_number(value, path)
 
 
 def choice(
     value: Any, path: str, choices: Iterable[str], why: str = "", *, optional: bool = False, nullable: bool = False
 ) -> list[Cause]:
-    """One of the choices, which are in the order of Kubernetes' messages. why: the text if the value is missing.
+    """Validates an enum, whose choices are in the order of Kubernetes' messages. why: the detail if the value is missing.
 
     optional: it may be missing or empty. nullable: it may be missing; an empty value is not supported.
     """
@@ -169,7 +170,7 @@ def choice(
 
 
 def int_or_percent(value: int | str | None, path: str) -> list[Cause]:
-    """A number that is not negative, or a percentage."""
+    """Validates a non-negative number or a percentage."""
     if value is None:
         return []
     if isinstance(value, str):
@@ -191,7 +192,10 @@ def percent_value(value: int | str | None) -> int:
 
 
 def ip(text: str, path: str, *, special: bool = True, is_canonical: bool = False) -> list[Cause]:
-    """An IP address. special: whether it may be a loopback, link-local or unspecified address. is_canonical: see ip_problem."""
+    """Validates an IP address.
+
+    special: whether it may be a loopback, link-local or unspecified address. is_canonical: see `ip_problem`.
+    """
     problem = ip_problem(text, is_canonical=is_canonical)
     if problem:
         return [invalid(path, text, problem)]
@@ -242,7 +246,7 @@ def positive_quantity(amount: Any, path: str) -> list[Cause]:
 
 
 def descending_path(text: str, path: str) -> list[Cause]:
-    """A relative path that does not leave its directory."""
+    """Validates a relative path that must not leave its directory."""
     causes = [invalid(path, text, "must be a relative path")] if text.startswith("/") else []
     return causes + no_backsteps(text, path)
 
@@ -252,7 +256,7 @@ def no_backsteps(text: str, path: str) -> list[Cause]:
 
 
 def file_path(text: str, path: str) -> list[Cause]:
-    """The path of a file in a volume that the node fills. Names that begin with two dots are reserved for the node."""
+    """Validates the path of a file in a volume that the kubelet fills. Names that begin with two dots are reserved."""
     causes = descending_path(text, path)
     if text.startswith("..") and not text.startswith("../") and text != "..":
         causes.append(invalid(path, text, "must not start with '..'"))
@@ -273,12 +277,12 @@ def never_change(*paths: str) -> Callable[[Object, Object], list[Cause]]:
 
 
 def frozen(new: Any, path: str, old: Any, why: str) -> list[Cause]:
-    """Like `unchanged`, but the cause is Forbidden with the text `why`."""
+    """Like `unchanged`, but the cause is Forbidden with the message `why`."""
     return [] if new == old else [forbidden(path, why)]
 
 
 def conditions(items: Iterable[Object] | None, path: str) -> list[Cause]:
-    """The conditions of a status, of type meta.v1.Condition."""
+    """Validates the conditions of a status, of type meta.v1.Condition."""
     causes: list[Cause] = []
     seen: set[str] = set()
     for index, condition in enumerate(items or ()):

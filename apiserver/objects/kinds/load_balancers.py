@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.fields import dns_subdomain, ip, no_ip
-from apiserver.objects.kinds.tables import part
+from apiserver.objects.kinds.tables import nested
 from apiserver.objects.meta import Object
 
 
 def load_balancer_entries(obj: Object) -> list[Object]:
-    return part(part(obj, "status"), "loadBalancer").get("ingress") or []
+    return nested(nested(obj, "status"), "loadBalancer").get("ingress") or []
 
 
 def load_balancer_addresses(obj: Object) -> list[str]:

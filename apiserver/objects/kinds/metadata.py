@@ -1,6 +1,6 @@
-"""Validates `metadata`. The rules are the same for every kind, except for those of names.
+"""Validates ObjectMeta. The rules are the same for every kind, except for the name.
 
-Texts: apimachinery api/validation/objectmeta.go.
+Upstream: apimachinery api/validation/objectmeta.go.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ def _validate_name(metadata: Object, check_name: CheckName, path: str) -> list[C
 
 
 def validate_labels(labels: Object, path: str) -> list[Cause]:
-    """The rules of labels, and of other maps from label names to label values."""
+    """Validates labels, and other maps from label keys to label values."""
     causes = []
     for key, value in labels.items():
         problems = check_qualified_name(key)
@@ -147,7 +147,7 @@ _NOT_IN_TEMPLATES = (
 
 
 def validate_template_metadata(metadata: Object, path: str) -> list[Cause]:
-    """The metadata of a template for claims has only labels and annotations."""
+    """The metadata of a PVC or ResourceClaim template may have only labels and annotations."""
     causes = validate_annotations(metadata.get("annotations") or {}, child(path, "annotations"))
     causes += validate_labels(metadata.get("labels") or {}, child(path, "labels"))
     return causes + [forbidden(child(path, name), "cannot be set") for name in _NOT_IN_TEMPLATES if metadata.get(name)]
@@ -203,7 +203,7 @@ def warn_of_finalizers(obj: Object, old: Object | None) -> list[str]:
 
 
 def validate_metadata_update(metadata: Object, old: Object) -> list[Cause]:
-    """Rejects changes that no update may make."""
+    """Rejects changes of immutable metadata."""
     causes = []
     for field in ("name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"):
         if metadata.get(field) != old.get(field):

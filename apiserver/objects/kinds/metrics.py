@@ -1,4 +1,4 @@
-"""NodeMetrics and PodMetrics (metrics.k8s.io): how much CPU and memory nodes and pods use, for `kubectl top`.
+"""NodeMetrics and PodMetrics (metrics.k8s.io): the CPU and memory usage of nodes and pods, for `kubectl top`.
 
 The versions v1 and v1beta1 have the same fields. In a real cluster an extension API server (metrics-server) serves them, so
 they are not in the built-in catalog.

@@ -1,10 +1,10 @@
-"""`Resource`: everything that the API server knows about one kind: names, flags and hooks.
+"""`Resource`: the names, flags and hooks of one served kind, like the REST strategies of kube-apiserver.
 
 strategy.py has the default hooks. registry/registry.py calls the hooks, in the order that is written there. A hook does no I/O,
 reads no clock and does not see the request.
 
 These hooks change `obj` in place, which is a private copy. No hook changes `old`, the stored object. If the resource has
-`shares_parts`, the unchanged fields of `obj` are those of `old`: a hook may replace them, but not change anything inside, and
+`shares_fields`, the unchanged fields of `obj` are those of `old`: a hook may replace them, but not change anything inside, and
 `defaults` only runs if the spec has changed:
 
     defaults(obj)                     sets fields that the client left out; runs on every write
@@ -14,7 +14,7 @@ These hooks change `obj` in place, which is a private copy. No hook changes `old
     prepare_delete(obj, now)          what the first delete changes in addition to metadata.deletionTimestamp
     stamp(obj, old, now)              sets times that only the server writes, after prepare_…; old None: a create
 
-These only read it. The validating hooks return or yield what is wrong:
+These only read it. The validating hooks return or yield the errors:
 
     validate(obj)                     in the object, including its metadata
     validate_update(obj, old)         in the change, such as a new value of an immutable field
@@ -23,7 +23,7 @@ These only read it. The validating hooks return or yield what is wrong:
                                       invalid before
     generation_changed(obj, old)      whether metadata.generation increases (if tracks_generation)
     row(obj, now)                     the cells of a row in `kubectl get`, one for each column
-    warn(obj, old)                    texts of Warning headers for values that are valid but unwise; old None: a create
+    warn(obj, old)                    Warning header messages for values that are valid but discouraged; old None: a create
     grace_s(obj, requested_s)         optional: seconds that a node has to stop a deleted object. requested_s: by the client
 
 A *view* serves the objects of another resource, its hub, in another version. Examples: autoscaling/v1 is a view of v2, and
@@ -31,9 +31,9 @@ events.k8s.io a view of core events. A view has its own names, schema, columns a
 its hub. All other hooks are the hub's, and field_labels read the hub's objects. to_hub and from_hub get a private copy and return
 the object in the other version.
 
-A view can have hooks of its own (`Hub.has_own_rules`), which see objects of its own version. The versions of a custom resource
-are such views, because their schemas differ. If their definition has a conversion webhook, to_hub and from_hub get objects that
-it has converted.
+A view can have hooks of its own (`HubConversion.has_own_rules`), which see objects of its own version. The versions of
+a custom resource are such views, because their schemas differ. If their CRD has a conversion webhook, to_hub and
+from_hub get objects that it has converted.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Subresource(NamedTuple):
 
 
 class ScalePaths(NamedTuple):
-    """The fields that the scale subresource reads. selector: the path of a LabelSelector or of its text; may be empty."""
+    """The fields that the scale subresource reads. selector: the path of a LabelSelector or of its string form; may be empty."""
 
     spec_replicas: str = "spec.replicas"
     status_replicas: str = "status.replicas"
@@ -71,10 +71,11 @@ class ScalePaths(NamedTuple):
     selector_is_text: bool = False
 
 
-class Part(NamedTuple):
-    """A subresource that changes a part of the object, such as pods/resize. Its hooks replace prepare_update and validate_update.
+class SubresourceStrategy(NamedTuple):
+    """The hooks of a subresource that updates some fields of the object, such as pods/resize.
 
-    fields: the fields that it can change, and therefore own; None: all.
+    They replace prepare_update and validate_update. fields: the fields that it can change, and therefore own; None:
+    all.
     """
 
     prepare: Callable[[Object, Object], None]
@@ -82,7 +83,7 @@ class Part(NamedTuple):
     fields: FieldNode | None = None
 
 
-class Hub(NamedTuple):
+class HubConversion(NamedTuple):
     """The resource that stores the objects of a view, and the functions that convert them."""
 
     resource: Resource
@@ -91,8 +92,8 @@ class Hub(NamedTuple):
     has_own_rules: bool = False
 
 
-def read_text(*path: str, default: str = "") -> Callable[[Object], str]:
-    """A function that reads a field as text, for field selectors."""
+def field_reader(*path: str, default: str = "") -> Callable[[Object], str]:
+    """Returns a function that reads a field as a string, for field selectors."""
 
     def read(obj: Any) -> str:
         for step in path:
@@ -105,14 +106,14 @@ def read_text(*path: str, default: str = "") -> Callable[[Object], str]:
 
 
 METADATA_LABELS: Mapping[str, Callable[[Object], str]] = {
-    "metadata.name": read_text("metadata", "name"),
-    "metadata.namespace": read_text("metadata", "namespace"),
+    "metadata.name": field_reader("metadata", "name"),
+    "metadata.namespace": field_reader("metadata", "namespace"),
 }
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Resource:
-    """A served kind. schema_name: its type in schemas.json. storage_prefix: of its keys, "/registry/<resource>"."""
+    """A served kind. schema_name: its type in schemas.json. storage_prefix: its key prefix, "/registry/<resource>"."""
 
     group: str
     version: str
@@ -131,16 +132,16 @@ class Resource:
     tracks_generation: bool = False
     unconditional_update: bool = True  # a PUT without resourceVersion is accepted
     create_on_update: bool = False  # a PUT of a missing object creates it
-    shares_parts: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
+    shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
-    lifetime_s: int = 0  # seconds from the last write until the object is removed (events); 0: never
-    returns_deleted: bool = False  # a delete answers with the object, not with a Status
+    lifetime_s: int = 0  # TTL in seconds since the last write (events); 0: none
+    returns_deleted: bool = False  # a delete responds with the object, not with a Status
     is_garbage_collected: bool = True  # propagationPolicy has an effect
     orphans_dependents: bool = False  # a delete without a propagationPolicy leaves the dependents
-    delete_warning: str = ""  # the text of a Warning header on a delete without a propagationPolicy
+    delete_warning: str = ""  # the Warning header for a delete without a propagationPolicy
     # The fields that a write to /status cannot own.
     status_reset_fields: FieldNode = field(default_factory=lambda: {"f:spec": {}})
-    deprecation: str = ""  # the text of a Warning header on every answer
+    deprecation: str = ""  # the Warning header on every response
     scale: ScalePaths | None = None
     defaults: Callable[[Object], None] = strategy.no_defaults
     prepare_create: Callable[[Object], None] = strategy.drop_status
@@ -157,21 +158,23 @@ class Resource:
     warn: Callable[[Object, Object | None], list[str]] | None = None
     prepare_delete: Callable[[Object, str], None] = strategy.nothing_on_delete
     grace_s: Callable[[Object, int | None], int] | None = None
-    parts: Mapping[str, Part] = field(default_factory=dict)  # subresources other than status, by name
+    subresource_strategies: Mapping[str, SubresourceStrategy] = field(
+        default_factory=dict
+    )  # subresources other than status, by name
     own_list_kind: str = ""  # if it is not the kind with the suffix "List"
     own_type: Callable[[], Type] | None = None  # if schemas.json does not have it
     openapi_schema: Mapping[str, Any] | None = None  # the openAPIV3Schema of a custom resource
-    # How long it takes to validate an object, as the bytes of JSON that are decoded in that time. None: never long.
+    # Estimates the validation time of an object, in bytes of JSON that take as long to decode. None: always short.
     effort: Callable[[Object], int] | None = None
-    is_custom: bool = False  # of a CustomResourceDefinition: no protobuf, no strategic merge patches
-    is_terminating: bool = False  # its CustomResourceDefinition is being deleted, so no object can be created
+    is_custom: bool = False  # declared by a CRD: no protobuf, no strategic merge patches
+    is_terminating: bool = False  # its CRD is being deleted, so creates are rejected
     is_virtual: bool = False  # never stored: reviews, component statuses
-    conversion: Mapping[str, Any] | None = None  # `spec.conversion.webhook` of the CustomResourceDefinition
-    hub: Hub | None = None  # only of a view
+    conversion: Mapping[str, Any] | None = None  # `spec.conversion.webhook` of the CRD
+    hub: HubConversion | None = None  # set only for a view
 
     @property
     def stored(self) -> Resource:
-        """The resource that is stored: this one, or the hub of a view."""
+        """The storage version: this resource, or the hub of a view."""
         return self if self.hub is None else self.hub.resource
 
     @cached_property

@@ -1,6 +1,6 @@
-"""Validates and rounds amounts of resources, such as `cpu: 500m`.
+"""Validates and rounds the quantities of a ResourceList, such as `cpu: 500m`.
 
-Source: Kubernetes pkg/apis/core/validation, pkg/apis/core/helper.
+Upstream: pkg/apis/core/validation, pkg/apis/core/helper.
 """
 
 from __future__ import annotations
@@ -71,10 +71,10 @@ def any_name(name: str, path: str) -> list[Cause]:
     return []
 
 
-def resource_list(amounts: Object | None, path: str, check_name: Callable[[str, str], list[Cause]]) -> list[Cause]:
-    """Validates a map from resource names to amounts. None is negative, and those of counted resources are whole numbers."""
+def resource_list(quantities: Object | None, path: str, check_name: Callable[[str, str], list[Cause]]) -> list[Cause]:
+    """Validates a ResourceList. Quantities must not be negative, and those of counted resources must be integers."""
     causes: list[Cause] = []
-    for name, amount in (amounts or {}).items():
+    for name, amount in (quantities or {}).items():
         where = f"{path}[{name}]"
         causes += check_name(name, where)
         causes += quantity(amount, where)
@@ -83,18 +83,18 @@ def resource_list(amounts: Object | None, path: str, check_name: Callable[[str, 
     return causes
 
 
-def round_amounts(amounts: Object | None) -> None:
-    """Rounds amounts up to thousandths, in place. Only amounts with the suffix n or u (nano, micro) are finer."""
-    for name, text in (amounts or {}).items():
-        if text[-1:] in "nu" and amounts is not None:
+def round_quantities(quantities: Object | None) -> None:
+    """Rounds quantities up to thousandths, in place. Only those with the suffix n or u (nano, micro) are finer."""
+    for name, text in (quantities or {}).items():
+        if text[-1:] in "nu" and quantities is not None:
             thousandths = (parse_quantity(text) / _MILLI).to_integral_value(ROUND_CEILING)
-            amounts[name] = format_quantity(thousandths * _MILLI, "DecimalSI")
+            quantities[name] = format_quantity(thousandths * _MILLI, "DecimalSI")
 
 
-def warn_of_fractions(amounts: Object | None, path: str, *names: str) -> list[str]:
-    """Warnings for amounts of bytes that are not whole numbers."""
+def warn_of_fractions(quantities: Object | None, path: str, *names: str) -> list[str]:
+    """Warnings for fractional byte quantities."""
     return [
-        f'{path}[{name}]: fractional byte value "{amounts[name]}" is invalid, must be an integer'
+        f'{path}[{name}]: fractional byte value "{quantities[name]}" is invalid, must be an integer'
         for name in names
-        if amounts and name in amounts and parse_quantity(amounts[name]) % 1
+        if quantities and name in quantities and parse_quantity(quantities[name]) % 1
     ]

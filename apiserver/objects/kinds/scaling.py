@@ -1,4 +1,4 @@
-"""The scale subresource (autoscaling/v1 Scale): reads and sets the number of pods that a workload should have."""
+"""The scale subresource (autoscaling/v1 Scale): reads and sets the desired replicas of a workload."""
 
 from __future__ import annotations
 

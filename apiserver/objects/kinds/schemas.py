@@ -1,6 +1,6 @@
-"""The types of all built-in kinds, read from a generated table when they are first needed.
+"""The types of all built-in kinds, loaded lazily from a generated table.
 
-`make kinds` generates `schemas.json` from the API definitions of Kubernetes; do not edit it by hand. It has one type
+`make kinds` generates `schemas.json` from the OpenAPI schemas of Kubernetes; do not edit it by hand. It has one type
 per line, with names like "core.v1.Pod", "apps.v1.DeploymentSpec" and "meta.v1.ObjectMeta". meta/schema.py describes the format.
 """
 
@@ -25,14 +25,14 @@ _OTHER_PREFIXES = {
 
 @lru_cache(maxsize=1)
 def table() -> dict[str, Any]:
-    """The table: {"kubernetes": version, "definitions": {name: definition}}."""
+    """The table: {"kubernetes": version, "types": {name: entry}}."""
     loaded: dict[str, Any] = orjson.loads(files("apiserver.objects.kinds").joinpath("schemas.json").read_bytes())
     return loaded
 
 
 @lru_cache(maxsize=1)
 def types() -> Types:
-    return Types(table()["definitions"])
+    return Types(table()["types"])
 
 
 def find_type(name: str) -> Type:

@@ -23,7 +23,7 @@ def label_selector(selector: Object | None, path: str) -> list[Cause]:
 
 
 def parse_selector(selector: Object) -> tuple[LabelSelector, list[Cause]]:
-    """Parses spec.selector: (selector, what is wrong with it). An invalid selector is parsed as one that matches nothing."""
+    """Parses spec.selector, and returns it with its errors. An invalid selector matches nothing."""
     causes = label_selector(selector, "spec.selector")
     try:
         return (label_selector_of(selector) if not causes else NOTHING), causes
@@ -41,7 +41,7 @@ def node_selector(selector: Object, path: str) -> list[Cause]:
 
 
 def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
-    """any_value: whether values may be texts that no label can have."""
+    """any_value: whether values may be strings that are not valid label values."""
     for index, expression in enumerate(term.get("matchExpressions") or ()):
         yield from _expression(expression, f"{path}.matchExpressions[{index}]", ("Gt", "Lt"), any_value=any_value)
     yield from each(term.get("matchFields"), f"{path}.matchFields", _node_field)
@@ -90,7 +90,7 @@ _OLD_LABELS = {
 }
 
 
-def old_label(label: str) -> str:
+def deprecated_label_warning(label: str) -> str:
     """The warning for a deprecated label of nodes; "" for other labels."""
     if label not in _OLD_LABELS:
         return ""
@@ -100,7 +100,7 @@ def old_label(label: str) -> str:
 
 def warn_of_node_term(term: Object, path: str) -> list[str]:
     return [
-        f"{path}.matchExpressions[{index}].key: {expression['key']} is {old_label(expression['key'])}"
+        f"{path}.matchExpressions[{index}].key: {expression['key']} is {deprecated_label_warning(expression['key'])}"
         for index, expression in enumerate(term.get("matchExpressions") or ())
-        if old_label(expression.get("key", ""))
+        if deprecated_label_warning(expression.get("key", ""))
     ]

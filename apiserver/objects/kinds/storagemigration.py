@@ -1,7 +1,8 @@
-"""StorageVersionMigration (storagemigration.k8s.io/v1): a request to write all objects of a resource again.
+"""StorageVersionMigration (storagemigration.k8s.io/v1): a request to rewrite all objects of a resource.
 
-It is stored but has no effect: this server has one storage version of each resource. Source: Kubernetes
-pkg/apis/storagemigration/validation.
+It is stored but has no effect: this server has one storage version of each resource.
+
+Upstream: pkg/apis/storagemigration/validation.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import conditions, never_change, unchanged
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import part
+from apiserver.objects.kinds.tables import nested
 from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing
 
 
 def _validate(migration: Object) -> list[Cause]:
-    resource = part(part(migration, "spec"), "resource")
+    resource = nested(nested(migration, "spec"), "resource")
     plural, group = resource.get("resource", ""), resource.get("group", "")
     causes = [] if plural else [missing("spec.resource.resource", "resource is required to be set")]
     for field, value, check in (("resource", plural, check_dns1035_label), ("group", group, check_dns1123_subdomain)):
@@ -25,14 +26,14 @@ def _validate(migration: Object) -> list[Cause]:
 
 
 def _is_true(migration: Object, kind: str) -> bool:
-    found = part(migration, "status").get("conditions") or ()
+    found = nested(migration, "status").get("conditions") or ()
     return any((each.get("type"), each.get("status")) == (kind, "True") for each in found)
 
 
 def _validate_status(migration: Object, old: Object) -> Causes:
-    """A migration ends once, as Succeeded or as Failed."""
-    status, path = part(migration, "status"), "status.conditions"
-    version, before = status.get("resourceVersion", ""), part(old, "status").get("resourceVersion", "")
+    """A migration finishes once, as Succeeded or as Failed."""
+    status, path = nested(migration, "status"), "status.conditions"
+    version, before = status.get("resourceVersion", ""), nested(old, "status").get("resourceVersion", "")
     if version and not (version.isascii() and version.isdigit()):
         yield invalid("status.resourceVersion", version, f"resource version is not well formed: {version}")
     yield from conditions(status.get("conditions"), path)

@@ -1,4 +1,4 @@
-"""The default hooks of kinds, and others that several kinds use. resource.py describes hooks.
+"""The default REST strategy, and other hooks that several kinds share. resource.py describes the hooks.
 
 Users write the spec, controllers the status: a write of the object cannot change the status, and a write to /status can change
 only the status and, as in Kubernetes, some metadata.
@@ -65,7 +65,7 @@ def default_fields(values: Mapping[str, Any]) -> Callable[[Object], None]:
 default_spec = default_fields({"spec": {}})
 
 
-def first_status(status: Object) -> Callable[[Object], None]:
+def initial_status(status: Object) -> Callable[[Object], None]:
     """A prepare_create hook that sets this status."""
 
     def prepare(obj: Object) -> None:
@@ -74,7 +74,7 @@ def first_status(status: Object) -> Callable[[Object], None]:
     return prepare
 
 
-empty_status = first_status({})
+empty_status = initial_status({})
 
 
 def keep_status(obj: Object, old: Object) -> None:

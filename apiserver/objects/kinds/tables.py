@@ -2,8 +2,8 @@
 
     table_of(NAME, column("Holder", "spec.holderIdentity"), AGE)
 
-The columns and their texts are those of Kubernetes' pkg/printers. The server always sends all columns; kubectl shows those with
-a `priority` only for `-o wide`.
+The columns and their descriptions are those of Kubernetes' pkg/printers. The server always sends all columns; kubectl
+shows those with a `priority` only for `-o wide`.
 """
 
 from __future__ import annotations
@@ -64,20 +64,21 @@ def column(
     *,
     show: Callable[[Any], Any] | None = None,
     format: str = "",
-    text: str = "",
+    description: str = "",
     priority: int = 0,
 ) -> Cell:
-    """value: the path of a field, or a function that computes the cell from the object. default: for a missing field.
+    """Builds a column.
 
-    show: converts the value of the field to the cell. text: the description of the column.
+    value: the path of a field, or a function that computes the cell from the object. default: the value of a missing
+    field. show: converts the value of the field to the cell.
     """
-    definition = Column(name, type, format, text, priority)
+    header = Column(name, type, format, description, priority)
     if not isinstance(value, str):
-        return Cell(definition, lambda obj, now: value(obj))
+        return Cell(header, lambda obj, now: value(obj))
     path = parse_path(value)
     if show is None:
-        return Cell(definition, lambda obj, now: find_field(obj, path, default))
-    return Cell(definition, lambda obj, now: show(find_field(obj, path, default)))
+        return Cell(header, lambda obj, now: find_field(obj, path, default))
+    return Cell(header, lambda obj, now: show(find_field(obj, path, default)))
 
 
 wide = partial(column, priority=1)
@@ -92,17 +93,17 @@ def object_age(obj: Object, now: float) -> str:
     return age(obj["metadata"].get("creationTimestamp"), now)
 
 
-NAME = column("Name", name_of, format="name", text=_NAME_TEXT)
+NAME = column("Name", name_of, format="name", description=_NAME_TEXT)
 AGE = Cell(Column("Age", description=_AGE_TEXT), object_age)
 
 ONLY_AGE = table_of(NAME, AGE)
-CREATED_AT = column("Created At", "metadata.creationTimestamp", None, "date", text=_AGE_TEXT)
+CREATED_AT = column("Created At", "metadata.creationTimestamp", None, "date", description=_AGE_TEXT)
 ONLY_NAME = table_of(NAME, CREATED_AT)
-"""The table of kinds for which Kubernetes has none."""
+"""The default table, for kinds without printer columns in Kubernetes."""
 
 
-def part(obj: Object, field: str) -> Object:
-    """The spec, the status or another object inside of an object; {} if it is missing."""
+def nested(obj: Object, field: str) -> Object:
+    """The nested object in a field, such as the spec or status; {} if it is missing."""
     return obj.get(field) or {}
 
 
@@ -137,8 +138,8 @@ def container_columns(template: str = "spec.template", *, priority: int = 1) -> 
     path, names = f"{template}.spec.containers", "Names of each container in the template."
     images = "Images referenced by each container in the template."
     return (
-        column("Containers", path, show=joined("name"), text=names, priority=priority),
-        column("Images", path, show=joined("image"), text=images, priority=priority),
+        column("Containers", path, show=joined("name"), description=names, priority=priority),
+        column("Images", path, show=joined("image"), description=images, priority=priority),
     )
 
 
@@ -151,4 +152,4 @@ def _ready_replicas(workload: Object) -> str:
     return f"{find_field(workload, 'status.readyReplicas', 0)}/{find_field(workload, 'spec.replicas', 0)}"
 
 
-READY = column("Ready", _ready_replicas, text="Number of the pod with ready state")
+READY = column("Ready", _ready_replicas, description="Number of the pod with ready state")

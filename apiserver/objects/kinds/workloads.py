@@ -1,9 +1,9 @@
-"""Rules and warnings that several workloads have in common: for selector, pod template and the numbers in the status.
+"""Validation and warnings that workloads share: the selector, the pod template and the status counters.
 
 A workload is a kind that creates pods from a template: Deployment, StatefulSet, Job and others. It finds its pods by its
 selector, which must therefore match the labels of the template.
 
-Source: Kubernetes pkg/apis/apps/validation, pkg/registry/apps.
+Upstream: pkg/apis/apps/validation, pkg/registry/apps.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.fields import none_negative
 from apiserver.objects.kinds.pod_template.template import (
     is_spec_new,
-    validate_lasting_template,
+    validate_long_running_template,
     warn_of_name,
     warn_of_pod_template,
 )
@@ -37,10 +37,10 @@ def labels_match(selector: LabelSelector, template: Object) -> list[Cause]:
     return [] if selector.matches(labels) else [invalid("spec.template.metadata.labels", shown, _NO_MATCH)]
 
 
-def selected_template(spec: Object, kind: str, empty_text: str, invalid_text: str) -> list[Cause]:
+def selected_template(spec: Object, kind: str, empty_message: str, invalid_message: str) -> list[Cause]:
     """Validates spec.selector and spec.template.
 
-    empty_text, invalid_text: the messages for a selector that matches everything, and for one that cannot be parsed. The template
+    empty_message, invalid_message: the errors for an empty selector, and for one that cannot be parsed. The template
     is not validated then.
     """
     template, given = spec.get("template") or {}, spec.get("selector")
@@ -53,11 +53,11 @@ def selected_template(spec: Object, kind: str, empty_text: str, invalid_text: st
             fields = {name: given[name] for name in ("matchLabels", "matchExpressions") if given.get(name)}
             expressions = [{"key": "", "operator": "", **each} for each in fields.get("matchExpressions") or ()]
             shown = fields | ({"matchExpressions": expressions} if expressions else {})
-            cause = invalid("spec.selector", shown, invalid_text)
+            cause = invalid("spec.selector", shown, invalid_message)
             return [*causes, cause._replace(message=cause.message.removesuffix(": "))]
         if selector.is_everything:
-            causes.append(invalid("spec.selector", given, empty_text))
-    return [*causes, *labels_match(selector, template), *validate_lasting_template(template, kind)]
+            causes.append(invalid("spec.selector", given, empty_message))
+    return [*causes, *labels_match(selector, template), *validate_long_running_template(template, kind)]
 
 
 # Status -------------------------------------------------------------------------------------------------------------

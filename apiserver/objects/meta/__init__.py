@@ -1,12 +1,12 @@
-"""API machinery: functions that work on the objects of every kind.
+"""API machinery: functions that work on the objects of every kind. Upstream: k8s.io/apimachinery.
 
-objects, times, quantity, names, addresses, selectors, causes, cron   values in objects, and errors about them
+objects, times, quantity, names, addresses, selectors, causes, cron   field values and field errors
 codec, yaml_reader, yaml_writer, schema, typed               decode and encode JSON and YAML, and check the types of fields
 patches, strategic                                           apply the patches of PATCH requests
 managed_fields, field_set, shape, compare, apply_merge       server-side apply
 overlay                                                      merges fields like server-side apply, but without owners
 table                                                        tables for `kubectl get`
-structural/                                                  schemas of custom resources
+structural/                                                  structural schemas of CRDs
 cel/                                                         the Common Expression Language
 lines, offloading, result_cache                              split streams into lines, run long work in threads, cache results
 
@@ -59,12 +59,12 @@ from apiserver.objects.meta.managed_fields import (
     LAST_APPLIED,
     Managed,
     Owned,
-    Writer,
+    WriteContext,
     apply_configuration,
     create_entries,
     decode_known,
     encode_managed,
-    equal_but_for_times,
+    equal_ignoring_times,
     update_entries,
 )
 from apiserver.objects.meta.names import (

@@ -1,9 +1,9 @@
-"""IP addresses and networks, as Kubernetes reads them. Python's `ipaddress` alone also takes zones and netmasks.
+"""Parses IP addresses and CIDRs as Kubernetes does. Python's `ipaddress` also accepts zones and netmasks.
 
     parse_ip("10.9.8.7")    parse_cidr("10.9.8.7/24")      raise ValueError, also for "fe80::1%eth0" and "10.9.8.0/255.255.255.0"
-    ip_problem("010.9.8.7") → "must not have leading 0s"   what is wrong with the value of a field; "" if it is valid
+    ip_problem("010.9.8.7") → "must not have leading 0s"   the error of a field value; "" if it is valid
 
-Source: Kubernetes, apimachinery pkg/util/validation/ip.go, with the feature StrictIPCIDRValidation, which is on since 1.36.
+Upstream: apimachinery pkg/util/validation/ip.go, with the feature gate StrictIPCIDRValidation, which is on since 1.36.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ STRICT_TEXTS = (
     "must not have an IPv4-mapped IPv6 address",
     "must not have bits set beyond the prefix length",
 )
-"""Errors that older versions do not have. An update may keep such a value."""
+"""Errors that older Kubernetes versions do not report. An update may keep such a value."""
 
 _ZEROS = re.compile(r"(?<![0-9A-Fa-f])0+(?=[0-9A-Fa-f])")
 
@@ -33,7 +33,7 @@ def parse_ip(text: str) -> IPv4Address | IPv6Address:
 
 
 def parse_cidr(text: str) -> IPv4Interface | IPv6Interface:
-    """The address of a host, with the length of the prefix of its network."""
+    """Parses a host address with a prefix length."""
     address, _, length = text.partition("/")
     parse_ip(address)
     if not (length.isascii() and length.isdecimal()) or length != str(int(length)):
@@ -42,7 +42,7 @@ def parse_cidr(text: str) -> IPv4Interface | IPv6Interface:
 
 
 def ip_problem(text: str, *, is_canonical: bool = False) -> str:
-    """is_canonical: whether the value must be as Kubernetes writes it, as in newer kinds."""
+    """The error of an IP address, or "". is_canonical: whether canonical form is required, as in newer kinds."""
     try:
         found = parse_ip(text)
     except ValueError:
@@ -70,7 +70,7 @@ def without_zeros(text: str) -> str:
 
 
 def _has_zeros(text: str, parse: Callable[[str], object]) -> bool:
-    """Whether the text is valid without its leading zeros."""
+    """Whether the string is valid without its leading zeros."""
     try:
         parse(without_zeros(text))
     except ValueError:

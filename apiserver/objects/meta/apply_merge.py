@@ -1,7 +1,8 @@
-"""The steps of server-side apply: checks a configuration, merges it into an object, and removes fields that it no longer has.
+"""The steps of server-side apply: validate an applied configuration, merge it, and prune fields that it dropped.
 
-The old object is not changed, but the result may share parts with it. Source of the rules: structured-merge-diff 6.3, package
-typed.
+The old object is not changed, but the result may share values with it.
+
+Upstream: structured-merge-diff 6.3, package typed.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _NO_SCALAR = {
 
 
 def find_problems(shape: Shape, obj: Any) -> list[str]:
-    """Why a configuration cannot be applied: unknown fields, wrong types, repeated items, items without keys."""
+    """Why a configuration cannot be applied: unknown fields, wrong types, duplicate items, items without keys."""
     problems: list[str] = []
     _check(shape, obj, "", problems)
     return problems[:MAX_PROBLEMS]
@@ -205,7 +206,7 @@ def _merge_lists(shape: Shape, left: list[Any], right: list[Any]) -> list[Any]:
     right_labels = [shape.label_of(value) for value in right]
     live: dict[str, Any] = {}
     for label, value in zip(left_labels, left, strict=True):
-        live[label] = _ABSENT if label in live else value  # a repeated item is replaced
+        live[label] = _ABSENT if label in live else value  # a duplicate item is replaced
     config = dict(zip(right_labels, right, strict=True))
     shared = [label for label in right_labels if label in live]
     shared.reverse()

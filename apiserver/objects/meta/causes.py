@@ -1,6 +1,8 @@
-"""Builds the causes of an Invalid error, with Kubernetes' texts (apimachinery util/validation/field).
+"""Field errors: builds the causes of an Invalid status, with Kubernetes' messages.
 
-path: of the field, such as "spec.containers[0].image". `child` and `at` append a step to a path.
+`path` is a field path, such as "spec.containers[0].image". `child` and `at` append a step to a path.
+
+Upstream: apimachinery util/validation/field.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import orjson
 from apiserver.errors import Cause
 
 MAX_PATH_CHARS = 1000
-"""Limit for the path above a field. A key of a map can be very long, and every field below it has it in its path."""
+"""Length limit for a parent path. A map key can be very long, and it is in the path of every field below it."""
 
 
 def child(path: str, name: str) -> str:

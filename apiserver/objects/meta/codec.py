@@ -4,9 +4,9 @@ JSON parsers silently keep the last of two equal keys, but the API server has to
 parse every body a second time would cost more than the rest of a write. So the number of quotes in the body is compared with that
 in the encoded result: if they differ, a key may have been dropped, and a slower parser finds it.
 
-Errors are BadRequest, or 413 for a body that is too large, with kube-apiserver's texts.
+Errors are BadRequest, or 413 for a body that is too large, with kube-apiserver's messages.
 
-PyYAML, yaml_reader and yaml_writer are imported only when they are needed, because most clients send no YAML.
+PyYAML, yaml_reader and yaml_writer are imported lazily, because most clients send no YAML.
 """
 
 from __future__ import annotations
@@ -34,9 +34,10 @@ _SUMMARY_BYTES = 30
 class Decoded(NamedTuple):
     """A parsed body.
 
-    duplicates: the paths of repeated keys in JSON, such as "metadata.name", in order.
-    places: if there are duplicates, the position of each key among all keys, by path; that of a repeated key by "PATH again".
-    lines: the errors about repeated keys in YAML, such as `line 4: key "name" already set in map`.
+    duplicates: the paths of duplicate keys in JSON, such as "metadata.name", in order.
+    places: if there are duplicates, the position of each key among all keys, by path; a duplicate is under "PATH
+    again".
+    lines: the errors for duplicate keys in YAML, such as `line 4: key "name" already set in map`.
     """
 
     obj: dict[str, Any]
@@ -51,7 +52,7 @@ def encode(obj: Any) -> bytes:
 
 
 def trim(text: bytes) -> bytes:
-    """A copy of bytes from orjson that are kept for long. The original occupies at least 4 KB, however short it is."""
+    """Copies bytes from orjson for long-term storage. The original occupies at least 4 KB, however short it is."""
     return bytes(memoryview(text))
 
 
@@ -167,13 +168,13 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
     _check_size(body, max_bytes)
     try:
         value, lines = read_yaml(body)
-        # Through JSON, which turns keys into text and aliases into copies, and rejects values that JSON does not have.
+        # Through JSON, which turns keys into strings and aliases into copies, and rejects values that JSON does not have.
         value = orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS | orjson.OPT_SORT_KEYS))
     except (yaml.YAMLError, ValueError, orjson.JSONEncodeError) as error:
         raise bad_request(_unrecognized(kind, f"error converting YAML to JSON: {_first_line(error)}", body)) from None
     if not isinstance(value, dict):
         raise bad_request(_unrecognized(kind, "a YAML body must be a map", body))
-    check_objects(value, MAX_OBJECTS + 1)  # aliases repeat objects, so the text does not limit them
+    check_objects(value, MAX_OBJECTS + 1)  # aliases duplicate objects, so the body size does not limit them
     return Decoded(value, lines=tuple(lines[:MAX_DUPLICATES]))
 
 
@@ -227,7 +228,7 @@ def _first_line(error: Exception) -> str:
 
 
 def _go_syntax_error(body: bytes, problem: orjson.JSONDecodeError) -> str:
-    """Go's text for a syntax error: input that ends too early, or the first unexpected character."""
+    """Go's message for a syntax error: input that ends too early, or the first unexpected character."""
     text = body.decode("utf-8", "replace")
     try:
         json.loads(text)
@@ -269,7 +270,7 @@ def _with_duplicates(body: bytes, value: dict[str, Any]) -> Decoded:
 
 
 def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
-    """See Decoded. A JSON object is read as a tuple of its (key, value) pairs, with repeated keys."""
+    """See Decoded. A JSON object is read as a tuple of its (key, value) pairs, with duplicate keys."""
     found: list[str] = []
     places: dict[str, int] = {}
     chars = 0  # in the paths

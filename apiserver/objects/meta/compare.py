@@ -1,7 +1,9 @@
-"""Finds the fields in which two objects differ, and the fields of an applied configuration, as field sets (field_set.py).
+"""Computes field sets (field_set.py): the difference of two objects, and the fields of an applied configuration.
 
-Equal parts are skipped, so comparing objects that differ in one field is fast. The objects have to be in canonical form
+Equal subtrees are skipped, so comparing objects that differ in one field is fast. The objects must be in canonical form
 (typed.py).
+
+Upstream: structured-merge-diff, package typed.
 """
 
 from __future__ import annotations
@@ -82,7 +84,7 @@ def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, 
                 _compare_values(label, item, known[0], values[0], changed, removed)
             elif len(known) > 1 and len(values) > 1:
                 changed[label] = LEAF
-            else:  # the item is repeated in only one of the lists
+            else:  # the item is duplicated in only one of the lists
                 changed[label], removed[label] = _whole(shape, values), _whole(shape, known)
     for label, values in before.items():
         if label not in after:
@@ -91,7 +93,7 @@ def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, 
 
 
 def _whole(shape: Shape, values: list[Any]) -> Node:
-    """The fields of an added or removed item. Repeated items are owned as one value."""
+    """The fields of an added or removed item. Duplicate items are owned as one value."""
     item = shape.item
     if len(values) > 1 or shape.kind == SET or item is None:
         return LEAF
@@ -106,7 +108,7 @@ def _by_label(shape: Shape, items: list[Any]) -> dict[str, list[Any]]:
 
 
 def fields_of(shape: Shape, value: Any) -> Node:
-    """The fields that an applied configuration (or a part of it) sets: leaves, items of lists, keys of maps."""
+    """The fields that an applied configuration (or a subtree of it) sets: leaves, items of lists, keys of maps."""
     kind = shape.kind
     steps: Node = {}
     if kind == LEAF_SHAPE:
@@ -143,7 +145,7 @@ def _is_leaf(shape: Shape, value: Any) -> bool:
 
 
 def by_current_schema(shape: Shape, fields: Node) -> Node:
-    """Adapts a field set to the current schema: if a value has become atomic, the owner of a part of it owns all of it."""
+    """Adapts a field set to the current schema: if a value has become atomic, the owner of a field in it owns all of it."""
     steps: Node = {}
     for label, node in fields.items():
         if label == SELF or not node:

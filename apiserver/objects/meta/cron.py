@@ -1,4 +1,4 @@
-"""Parses the schedules of CronJobs, and finds their next time.
+"""Parses the cron schedules of CronJobs, and computes their next activation time.
 
     minute hour day-of-month month day-of-week      lists, ranges and steps: 1,2  1-5  */15  10-40/5  JAN-MAR  MON
     @yearly @annually @monthly @weekly @daily @midnight @hourly
@@ -95,7 +95,7 @@ class Schedule(NamedTuple):
 
 
 def parse_schedule(text: str, time_zone: str = "") -> Schedule:
-    """time_zone: an IANA name, by default UTC. Raises CronError."""
+    """Parses a schedule. time_zone: an IANA name, by default UTC. Raises CronError."""
     zone = _zone(time_zone) if time_zone else UTC
     if not text:
         raise CronError("empty spec string")

@@ -1,4 +1,4 @@
-"""Field sets: sets of paths to fields, in the format of managedFields (FieldsV1), and operations on them.
+"""Field sets, the sets of field paths in managedFields (FieldsV1), and operations on them.
 
 A field set is a tree of dicts. Each key is a step: `f:name` is a field or a key of a map, `k:{"name":"c"}` an item of a list by
 its keys, `v:"a"` an item of a set by its value, `i:0` an item by its index. A path is a member of the set if its node is empty or
@@ -28,7 +28,7 @@ SELF = "."
 
 MAX_DEPTH = 100
 FEW = 32
-"""The order of so many steps is remembered."""
+"""Size limit for the cache of step orders."""
 
 
 def is_member(node: Node) -> bool:
@@ -120,7 +120,7 @@ ANY = "*"
 
 
 def within_prefixes(left: Node, prefixes: Node) -> Node:
-    """The part of `left` that consists of members of `prefixes` and everything below them. The step ANY matches every step."""
+    """The subset of `left` at or below the members of `prefixes`. The step ANY matches every step."""
     rest: Node = {}
     for label, node in left.items():
         other = prefixes.get(label)
@@ -161,7 +161,7 @@ def set_of_path(path: tuple[str, ...]) -> Node:
 
 
 def paths(node: Node, prefix: str = "") -> Iterator[str]:
-    """The members as text, such as `.spec.containers[name="c"].image`, in Kubernetes' order."""
+    """The members as strings, such as `.spec.containers[name="c"].image`, in Kubernetes' order."""
     labels = sorted((label for label in node if label != SELF), key=_order)
     for label in labels:
         if is_member(node[label]):
@@ -191,7 +191,7 @@ def in_order(node: Node) -> Node:
 
 def _sorted(labels: tuple[str, ...]) -> tuple[str, ...]:
     ordered = sorted(labels)
-    if len(ordered) > 1 and ordered[-1][0] != "f":  # names are in the order of their text
+    if len(ordered) > 1 and ordered[-1][0] != "f":  # field names sort as strings
         ordered.sort(key=_order)
     return tuple(ordered)
 
@@ -209,7 +209,7 @@ def _order(label: str) -> tuple[int, Any]:
 
 
 def _rank(value: Any) -> tuple[int, Any]:
-    """Numbers come before texts, and these before other values."""
+    """Numbers sort before strings, and strings before other values."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         return 0, value
     return (1, value) if isinstance(value, str) else (2, orjson.dumps(value))

@@ -7,16 +7,16 @@ from collections.abc import AsyncIterable, AsyncIterator
 
 async def split_lines(chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
     """Yields the lines, of any length, without their newlines."""
-    parts: list[bytes] = []
+    pending: list[bytes] = []
     async for chunk in chunks:
         head, newline, rest = chunk.partition(b"\n")
-        parts.append(head)
+        pending.append(head)
         if not newline:
             continue
-        yield b"".join(parts)
+        yield b"".join(pending)
         lines = rest.split(b"\n")
-        parts = [lines.pop()]
+        pending = [lines.pop()]
         for line in lines:
             yield line
-    if any(parts):
-        yield b"".join(parts)
+    if any(pending):
+        yield b"".join(pending)

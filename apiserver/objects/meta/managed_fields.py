@@ -5,9 +5,9 @@ version.
 
     Update    takes ownership of the fields that it changes
     Apply     owns the fields in its configuration. It fails if it would change fields of other managers, unless it is forced.
-              It removes fields that were in its previous configuration and are not in the new one, if nobody else owns them
+              It removes fields that were in its previous configuration and are not in the new one, if no other manager owns them
 
-Source of rules and texts: apimachinery util/managedfields; structured-merge-diff, package merge.
+Upstream: apimachinery util/managedfields; structured-merge-diff, package merge.
 """
 
 from __future__ import annotations
@@ -62,8 +62,8 @@ class Owned(NamedTuple):
 Managed = dict[Manager, Owned]
 
 
-class Writer(NamedTuple):
-    """Who writes, and which fields this kind of write can change. now: the time, as text.
+class WriteContext(NamedTuple):
+    """The field manager of a write, and the fields that the write can change. now: the time, as a string.
 
     reset: fields that it cannot change, with everything below them. only: if not empty, the fields that it can change.
     """
@@ -80,7 +80,7 @@ class Writer(NamedTuple):
         return Manager(name, operation, self.api_version if operation == UPDATE else "", self.subresource)
 
     def reached(self, fields: Node) -> Node:
-        """Those of the fields that the write can change."""
+        """The subset of the fields that the write can change."""
         if self.only:
             return within_prefixes(fields, self.only)
         return without_prefixes(fields, self.reset) if self.reset else fields
@@ -122,7 +122,7 @@ def _entry_order(item: tuple[Manager, Owned]) -> tuple[Any, ...]:
         manager.name,
         owned.api_version,
         manager.subresource,
-    )  # times are canonical text
+    )  # times are canonical strings
 
 
 def _entry(manager: Manager, owned: Owned) -> Object:
@@ -137,13 +137,13 @@ def _entry(manager: Manager, owned: Owned) -> Object:
 
 
 def is_reset(entries: Any) -> bool:
-    """Whether a client requests the deletion of all entries, by an empty list or one empty entry."""
+    """Whether a client resets managedFields, with an empty list or one empty entry."""
     if not isinstance(entries, list):
         return False
     return not entries or (len(entries) == 1 and isinstance(entries[0], dict) and not any(entries[0].values()))
 
 
-def equal_but_for_times(left: Any, right: Any) -> bool:
+def equal_ignoring_times(left: Any, right: Any) -> bool:
     """Whether two lists of entries are equal, apart from their times."""
     if left == right:
         return True
@@ -199,7 +199,7 @@ def _fields_of(shape: Shape, obj: Object) -> Node:
     return dict(sorted({**rest, **known}.items()))
 
 
-def create_entries(shape: Shape, obj: Object, writer: Writer) -> list[Object]:
+def create_entries(shape: Shape, obj: Object, writer: WriteContext) -> list[Object]:
     """The entries of a new object."""
     fields = _strip(writer.reached(_fields_of(shape, obj)))
     if not fields:
@@ -207,7 +207,7 @@ def create_entries(shape: Shape, obj: Object, writer: Writer) -> list[Object]:
     return [_entry(writer.manager(UPDATE), Owned(fields, writer.now, writer.api_version))]
 
 
-def update_entries(shape: Shape, old: Object, new: Object, writer: Writer, said: Any = None) -> list[Object]:
+def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext, said: Any = None) -> list[Object]:
     """The entries after an update. said: the managedFields in the request.
 
     An object without entries gets none by updates, only by its first Apply.
@@ -239,7 +239,7 @@ def decode_known(entries: Any) -> Managed:
         return {}
 
 
-def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Writer) -> Managed:
+def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: WriteContext) -> Managed:
     changed, removed = compare(shape, old, new)
     changed, removed = _strip(writer.reached(changed)), _strip(writer.reached(removed))
     if removed:
@@ -297,7 +297,7 @@ def _cap(managed: Managed) -> Managed:
 
 
 def apply_configuration(
-    shape: Shape, live: Object, config: Object, writer: Writer, *, force: bool = False
+    shape: Shape, live: Object, config: Object, writer: WriteContext, *, force: bool = False
 ) -> tuple[Object, list[Object]]:
     """Returns the merged object and its entries. live: the stored object, or {}.
 
@@ -335,7 +335,7 @@ def _without_entries(live: Object) -> Object:
 
 
 def _apply(
-    shape: Shape, live: Object, config: Object, managed: Managed, writer: Writer, force: bool
+    shape: Shape, live: Object, config: Object, managed: Managed, writer: WriteContext, force: bool
 ) -> tuple[Object, Managed]:
     manager = writer.manager(APPLY)
     last = managed.get(manager)
@@ -382,7 +382,7 @@ class _ConflictsError(Exception):
         super().__init__("conflicts")
         self.fields = fields
 
-    def are_allowed(self, writer: Writer, allowed: Node | None) -> bool:
+    def are_allowed(self, writer: WriteContext, allowed: Node | None) -> bool:
         """Drops conflicts about fields that kubectl wrote by client-side apply. Returns whether none are left."""
         if allowed is None or writer.name != "kubectl":
             return False
@@ -424,7 +424,7 @@ def shown_manager(manager: Manager) -> str:
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
-def allowed_by_last_applied(shape: Shape, live: Object, writer: Writer) -> Node | None:
+def allowed_by_last_applied(shape: Shape, live: Object, writer: WriteContext) -> Node | None:
     """The unchanged fields of kubectl's annotation last-applied-configuration; None without a valid annotation."""
     text = ((live.get("metadata") or {}).get("annotations") or {}).get(LAST_APPLIED)
     if not text or not isinstance(text, str):

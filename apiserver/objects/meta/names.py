@@ -1,6 +1,6 @@
 """Validates names, labels and keys, and generates names.
 
-Each `check_*` function returns the errors of a value, with Kubernetes' texts (apimachinery util/validation).
+Each `check_*` function returns the errors of a value, with Kubernetes' messages (apimachinery util/validation).
 """
 
 from __future__ import annotations
@@ -189,4 +189,4 @@ _WHOLE, _PART = r"(0|[1-9]\d{0,18})", r"(?:0|[1-9]\d*|\d*[A-Za-z-][0-9A-Za-z-]*)
 SEMVER = re.compile(
     rf"{_WHOLE}\.{_WHOLE}\.{_WHOLE}(?:-({_PART}(?:\.{_PART})*))?(?:\+[0-9A-Za-z-]+(?:\.[0-9A-Za-z-]+)*)?", re.ASCII
 )
-"""A semantic version (semver.org 2.0.0). Groups: the three numbers, and the identifiers of a version before a release."""
+"""A semantic version (semver.org 2.0.0). Groups: the three numbers, and the pre-release identifiers."""

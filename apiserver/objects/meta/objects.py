@@ -11,7 +11,7 @@ from typing import Any
 from apiserver.errors import bad_request
 
 Object = dict[str, Any]
-"""An object of the API, or a part of one, as decoded JSON."""
+"""An API object, or an object nested in one, as decoded JSON."""
 
 Path = tuple[str, ...]
 
@@ -61,7 +61,7 @@ def is_condition_true(obj: Object, type: str) -> bool:
 
 
 def set_condition(status: Object, condition: Object, now: str, *stamps: str) -> bool:
-    """Sets or adds a condition in a status, in place. Returns False, and changes nothing, if the status has said so before.
+    """Sets or adds a condition in a status, in place. Returns False, and changes nothing, if it is already set.
 
     condition  all fields but the times
     now        becomes lastTransitionTime if the condition's status has changed

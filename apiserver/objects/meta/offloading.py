@@ -1,4 +1,4 @@
-"""Runs long computations in a thread, so that the event loop can serve other requests.
+"""Offloads long computations to a thread pool, so that the event loop can serve other requests.
 
 Although Python runs only one thread at a time, this helps: the interpreter switches every 5 ms, and the YAML parser lets other
 threads run, too (yaml_reader.py). There are only two threads, because they compete with the event loop.

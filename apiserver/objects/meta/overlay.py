@@ -10,10 +10,10 @@ from apiserver.objects.meta.shape import LEAF, Shape
 
 
 def overlay(shape: Shape, obj: dict[str, Any], fields: dict[str, Any]) -> dict[str, Any]:
-    """Returns the object with these fields. The result may share parts with both arguments.
+    """Returns the object with these fields. The result may share values with both arguments.
 
     Raises ValueError for unknown fields, and for atomic lists, maps and structs, which would be replaced completely.
-    Texts: Kubernetes, admission/plugin/policy/mutating/patch/smd.go.
+    Upstream: admission/plugin/policy/mutating/patch/smd.go.
     """
     problems = find_problems(shape, fields)
     if problems:

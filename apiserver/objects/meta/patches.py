@@ -1,8 +1,8 @@
 """JSON Patch (RFC 6902) and JSON Merge Patch (RFC 7386).
 
-Both functions return a new object, which may share parts with the old one, and do not change the old one.
+Both functions return a new object, which may share values with the old one, and do not change the old one.
 
-A JSON Patch is applied completely or not at all. A body that is not a patch raises BadRequest. A patch that cannot be applied,
+A JSON Patch is atomic. A body that is not a patch raises BadRequest. A patch that cannot be applied,
 because a path is missing or a test fails, raises PatchError.
 
 As in kube-apiserver (evanphx/json-patch, version 4), JSON Patch differs from the RFC: a missing key of an object is equal to
@@ -45,8 +45,8 @@ class PatchError(StatusError):
         self.operation = operation
 
 
-class _UnfitError(Exception):
-    """An operation does not fit the document."""
+class _OperationError(Exception):
+    """An operation cannot be applied to the document."""
 
 
 def json_patch(obj: Any, operations: Any) -> Any:
@@ -66,7 +66,7 @@ def json_patch(obj: Any, operations: Any) -> Any:
     for operation in operations:
         try:
             document = _apply(document, operation, budget)
-        except _UnfitError:
+        except _OperationError:
             raise PatchError(operation) from None
     return document
 
@@ -84,7 +84,7 @@ def _apply(document: Any, operation: dict[str, Any], budget: list[int]) -> Any:
         if op == "replace":
             return value
         if not _equal(document, value):
-            raise _UnfitError
+            raise _OperationError
         return document
     if op in ("move", "copy"):
         parent, key = _find(document, operation.get("from", ""))
@@ -105,20 +105,20 @@ def _apply(document: Any, operation: dict[str, Any], budget: list[int]) -> Any:
     elif op == "replace":
         parent[key if isinstance(parent, dict) else _index(key, len(parent))] = value
     elif op != "test" or not _equal(_get(parent, key), value):
-        raise _UnfitError
+        raise _OperationError
     return document
 
 
 def _find(document: Any, pointer: str) -> tuple[Any, str]:
-    """The object or list that a JSON pointer (RFC 6901) leads to, and the key in it. Text before the first slash is ignored."""
+    """The object or list that a JSON pointer (RFC 6901) leads to, and the key in it. Ignores all before the first slash."""
     _, *steps = pointer.split("/")
     if not steps:
-        raise _UnfitError
+        raise _OperationError
     *parents, key = (step.replace("~1", "/").replace("~0", "~") for step in steps)
     for step in parents:
         document = _get(document, step)
     if not isinstance(document, dict | list):
-        raise _UnfitError
+        raise _OperationError
     return document, key
 
 
@@ -126,7 +126,7 @@ def _index(step: str, size: int) -> int:
     """An index below `size`; negative ones count from the end."""
     index = int(step) if _INDEX.fullmatch(step) else size
     if not -size <= index < size:
-        raise _UnfitError
+        raise _OperationError
     return index % size
 
 
@@ -135,7 +135,7 @@ def _get(parent: Any, key: str) -> Any:
     if isinstance(parent, dict):
         return parent.get(key)
     if not isinstance(parent, list):
-        raise _UnfitError
+        raise _OperationError
     return parent[_index(key, len(parent))]
 
 
@@ -148,10 +148,10 @@ def _add(parent: Any, key: str, value: Any) -> None:
 
 def _remove(parent: Any, key: str) -> None:
     if isinstance(parent, dict) and key not in parent:
-        raise _UnfitError
+        raise _OperationError
     del parent[key if isinstance(parent, dict) else _index(key, len(parent))]
 
 
 def _equal(left: Any, right: Any) -> bool:
-    """Equality of JSON texts: neither true nor 1.0 is 1."""
+    """Equality of the JSON encodings: neither true nor 1.0 equals 1."""
     return sorted_json(left) == sorted_json(right)

@@ -1,11 +1,13 @@
 """Parses and formats resource quantities, such as "100m", "64Mi" and "1e3".
 
-A quantity is a number with a suffix. There are three families of suffixes: decimal (n u m k M G T P E), binary (Ki Mi Gi Ti Pi
-Ei) and exponents (e3). Quantities are stored as canonical text ("1000m" becomes "1"), which has the largest suffix of its family
-that leaves no fraction. Binary quantities below 1024 or with a fraction become decimal. Texts in which Kubernetes sees nothing to
-shorten stay as they are, such as "012", "+5" and "1e03".
+A quantity is a number with a suffix. There are three families of suffixes (upstream: formats): decimal (n u m k M G T P
+E), binary (Ki Mi Gi Ti Pi Ei) and exponents (e3). Quantities are stored in canonical form ("1000m" becomes "1"), which
+has the largest suffix of its family that leaves no fraction. Binary quantities below 1024 or with a fraction become
+decimal. Strings in which Kubernetes sees nothing to shorten are kept, such as "012", "+5" and "1e03".
 
-Values are rounded away from zero to billionths, and are at most 2^63-1. Source: apimachinery api/resource/quantity.go.
+Values are rounded away from zero to billionths, and are at most 2^63-1.
+
+Upstream: apimachinery api/resource/quantity.go.
 """
 
 from __future__ import annotations
@@ -40,21 +42,21 @@ Quantity = str | int | float
 
 @lru_cache(maxsize=4096, typed=True)
 def parse_quantity(text: Quantity) -> Decimal:
-    """The exact value. Raises ValueError with Kubernetes' text."""
+    """The exact value. Raises ValueError with Kubernetes' message."""
     return _parse(text if isinstance(text, str) else _number_text(text))[0]
 
 
 # Cached, because most objects have the same few quantities, and Decimal is slow.
 @lru_cache(maxsize=4096, typed=True)
 def canonical_quantity(text: Quantity) -> str:
-    """The canonical text of a quantity. Raises ValueError with Kubernetes' text."""
+    """The canonical form of a quantity. Raises ValueError with Kubernetes' message."""
     text = text if isinstance(text, str) else _number_text(text)
     value, family = _parse(text)
     return text if _is_short(text, family) else format_quantity(value, family)
 
 
 def _is_short(text: str, family: str) -> bool:
-    """Whether kube-apiserver keeps the text of a valid quantity."""
+    """Whether kube-apiserver keeps a valid quantity as it was written."""
     parts = _PARTS.fullmatch(text)
     assert parts is not None
     digits = parts[1] or "0"
@@ -82,7 +84,7 @@ def int_value(text: Quantity) -> int:
 
 
 def format_quantity(value: Decimal | int, family: str = DECIMAL_SI) -> str:
-    """The canonical text of a value in a family of suffixes."""
+    """The canonical form of a value in a family of suffixes."""
     value = _bounded(Decimal(value))
     if not value:
         return "0"
@@ -96,12 +98,12 @@ def format_quantity(value: Decimal | int, family: str = DECIMAL_SI) -> str:
 
 
 def quantity_family(text: Quantity) -> str:
-    """The family of suffixes that a quantity is written in. Raises ValueError with Kubernetes' text."""
+    """The family of suffixes that a quantity is written in. Raises ValueError with Kubernetes' message."""
     return _parse(text if isinstance(text, str) else _number_text(text))[1]
 
 
 def sum_quantities(*texts: Quantity) -> str:
-    """The canonical text of a sum, in the family of the first quantity that is not 0."""
+    """The canonical form of a sum, in the family of the first quantity that is not 0."""
     family = next((quantity_family(text) for text in texts if parse_quantity(text)), DECIMAL_SI)
     return format_quantity(sum((parse_quantity(text) for text in texts), Decimal(0)), family)
 

@@ -1,4 +1,4 @@
-"""A cache of results that were computed from a part of an object, such as the spec: all pods of a workload have the same spec."""
+"""A cache of results that are computed from a JSON value, such as the spec that all pods of a workload share."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 MAX_ENTRIES = 512
 MAX_BYTES = 8192
-"""Largest part that is cached, as JSON. Larger ones are rarely repeated."""
+"""The size of the largest cached value, as JSON. Larger values rarely recur."""
 
 
 class ResultCache(Generic[T]):
@@ -27,13 +27,13 @@ class ResultCache(Generic[T]):
     def __len__(self) -> int:
         return len(self._found)
 
-    def key_of(self, asker: Hashable, part: Any) -> tuple[Hashable, bytes] | None:
-        """The key for a part; None if it is not cached. asker: distinguishes different results for the same part."""
+    def key_of(self, scope: Hashable, value: Any) -> tuple[Hashable, bytes] | None:
+        """The key for a value; None if it cannot be cached. scope: distinguishes different results for the same value."""
         try:
-            text = orjson.dumps(part)
+            text = orjson.dumps(value)
         except TypeError:  # a number or depth that orjson does not support
             return None
-        return (asker, text) if len(text) <= MAX_BYTES else None
+        return (scope, text) if len(text) <= MAX_BYTES else None
 
     def find(self, key: tuple[Hashable, bytes] | None) -> T | None:
         return None if key is None else self._found.get(key)
@@ -42,6 +42,6 @@ class ResultCache(Generic[T]):
         if key is not None:
             if len(self._found) >= MAX_ENTRIES:
                 self._found.clear()
-            asker, text = key
-            self._found[asker, trim(text)] = found
+            scope, text = key
+            self._found[scope, trim(text)] = found
         return found

@@ -1,19 +1,19 @@
-"""Types of objects: their fields, and how lists are merged.
+"""The schemas of API types: their fields, patch strategies and list types.
 
-Types are built from a compact table when they are first needed. The table:
+Types are built lazily from a compact table. The table:
 
     {"core.v1.PodSpec": {
         "f": {"nodeName": "string",                               a field and its type
               "containers": ["[core.v1.Container]", {"s": "merge", "k": "name", "l": "map", "m": ["name"]}]},
         "r": ["containers"],                                      required fields
         "z": ["nodeName"],                                        fields that are omitted if they are "", 0 or false
-        "g": {"protocol": "v1.Protocol"},                         Go's names of types that are texts, lists or maps
+        "g": {"protocol": "v1.Protocol"},                         Go's names of types that are strings, lists or maps
         "e": {"emptyDir": "VolumeSource"},                        the embedded structs in which Go has the field
         "p": ["metadata"],                                        fields that are always present: they are not pointers in Go
         "a": 1}}                                                  atomic: has one owner in server-side apply
 
 A type is written `string`, `bytes`, `int32`, `int64`, `double`, `boolean`, `quantity`, `time`, `microtime`,
-`int-or-string`, `raw` (any JSON), `[T]`, `{T}` (a map from text) or the name of a definition. Field options: s = patch
+`int-or-string`, `raw` (any JSON), `[T]`, `{T}` (a map with string keys) or the name of an entry. Field options: s = patch
 strategy, k = patch merge key, l = list or map type (atomic, set, map), m = list map keys,
 d = the default of a field that is such a key.
 
@@ -113,8 +113,8 @@ class Field:
 class Types:
     """The types of a table."""
 
-    def __init__(self, definitions: Mapping[str, Mapping[str, Any]]) -> None:
-        self._definitions = definitions
+    def __init__(self, table: Mapping[str, Mapping[str, Any]]) -> None:
+        self._table = table
         self._types: dict[str, Type] = {}
 
     def get(self, name: str) -> Type:
@@ -137,21 +137,21 @@ class Types:
         return made
 
     def __contains__(self, name: str) -> bool:
-        return name in self._definitions
+        return name in self._table
 
     def _resolve(self, name: str) -> Type:
-        definition = self._definitions[name]
+        entry = self._table[name]
         # Stored before its fields are built, which may refer to it.
         made = self._types[name] = Type(STRUCT, name, ".".join(name.split(".")[-2:]))
-        for field, written in definition.get("f", {}).items():
+        for field, written in entry.get("f", {}).items():
             text, options = (written, {}) if isinstance(written, str) else written
             made.fields[field] = Field(field, self.get(text), options)
-        for field, go_name in definition.get("g", {}).items():
+        for field, go_name in entry.get("g", {}).items():
             made.fields[field].go_name = go_name
-        for field, structs in definition.get("e", {}).items():
+        for field, structs in entry.get("e", {}).items():
             made.fields[field].embedded = tuple(structs.split("."))
-        made.required = frozenset(definition.get("r", ()))
-        made.drops_zero = frozenset(definition.get("z", ()))
-        made.present = frozenset(definition.get("p", ()))
-        made.is_atomic = bool(definition.get("a"))
+        made.required = frozenset(entry.get("r", ()))
+        made.drops_zero = frozenset(entry.get("z", ()))
+        made.present = frozenset(entry.get("p", ()))
+        made.is_atomic = bool(entry.get("a"))
         return made

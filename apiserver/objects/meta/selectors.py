@@ -4,7 +4,7 @@
     fieldSelector=status.phase!=Failed,spec.nodeName=  parse_field_selector
     {"matchLabels": {...}, "matchExpressions": [...]}  label_selector_of
 
-Parsed selectors are hashable, so that watches with equal selectors can share work. Errors are BadRequest, with the texts of
+Parsed selectors are hashable, so that watches with equal selectors can share work. Errors are BadRequest, with the messages of
 apimachinery's packages labels and fields.
 """
 
@@ -271,7 +271,7 @@ class FieldSelector(NamedTuple):
         return not self.terms
 
     def matches(self, values: Mapping[str, str]) -> bool:
-        """values: of the fields, as text; a missing one is the same as ""."""
+        """values: the field values as strings; a missing one is the same as ""."""
         return all((values.get(field, "") == value) is not negated for field, negated, value in self.terms)
 
     def find_exact(self, field: str) -> str | None:

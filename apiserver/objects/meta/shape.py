@@ -1,13 +1,13 @@
-"""Shapes: types for server-side apply, which determine which parts of an object can have different owners.
+"""Shapes: the merge schemas of server-side apply, which decide which fields can have different owners.
 
 LEAF        one value: a scalar, or an atomic list, map or struct (lists are atomic by default)
 STRUCT      fields with names
 MAP         keys of any name
 LIST_MAP    a list whose items are identified by some of their fields
 SET         a list whose items are identified by their values
-DEDUCED     without a schema: maps have parts, all other values are leaves
+DEDUCED     without a schema: maps are granular, all other values are leaves
 
-Some fields are always present, because they are not pointers in Kubernetes' Go types. Nobody owns such a field itself, only the
+Some fields are always present, because they are not pointers in Kubernetes' Go types. No manager owns such a field, only the
 fields in it: `{"f:spec": {"f:x": {}}}`, without a `.` for the spec. Custom resources have no such fields.
 """
 
@@ -106,7 +106,7 @@ UNKNOWN = Shape(DEDUCED, Type(RAW, RAW, RAW))
 
 _Known = dict[tuple[Any, ...], tuple[Shape, Type]]
 _shapes: _Known = {}
-"""The shapes of the built-in types, which stay for ever."""
+"""The shapes of the built-in types, which are never evicted."""
 
 
 def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
@@ -120,7 +120,7 @@ def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
 
 
 def _shape(type_: Type, field: Field | None, shapes: _Known, *, is_custom: bool = False, root: bool = False) -> Shape:
-    """shapes: those that are known, besides the built-in ones; gets the new ones."""
+    """shapes: the known shapes besides the built-in ones. New shapes are added to it."""
     said = field if field is not None else type_
     list_type, keys = said.list_type, said.list_map_keys
     identity = (id(type_), list_type, keys, is_custom, root)
@@ -128,7 +128,7 @@ def _shape(type_: Type, field: Field | None, shapes: _Known, *, is_custom: bool 
     if known is not None:
         return known[0]
     shape = Shape(_kind_of(type_, list_type, is_custom), type_)
-    # Stored before its parts are built, which may refer to it. The type is stored, too, so that its id remains unique.
+    # Stored before its children are built, which may refer to it. The type is stored, too, so that its id remains unique.
     shapes[identity] = shape, type_
     if shape.kind == STRUCT:
         for name, inner in type_.fields.items():

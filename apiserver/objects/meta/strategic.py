@@ -9,9 +9,9 @@ Objects are merged and null removes a field, as in RFC 7386. A list is replaced,
     $deleteFromPrimitiveList/<list>: [...]      removes these scalars
 
 In a merged list, the items in the patch have the order of the patch. All others keep their order, and their positions relative to
-older items in the patch, so new items come first. The old object is not changed, but the result may share parts with it.
+older items in the patch, so new items come first. The old object is not changed, but the result may share values with it.
 
-Source of the rules: apimachinery util/strategicpatch.
+Upstream: apimachinery util/strategicpatch.
 """
 
 from __future__ import annotations

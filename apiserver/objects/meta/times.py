@@ -1,4 +1,4 @@
-"""Parses and formats times and durations of Kubernetes, and ages as kubectl prints them.
+"""Parses and formats Kubernetes timestamps and durations, and formats ages as kubectl does.
 
 `metav1.Time` is RFC 3339 in UTC with seconds ("2026-01-02T03:04:05Z"), `metav1.MicroTime` the same with microseconds. In Python,
 a time is a number of seconds since the epoch. A duration is in Go's format: "30s", "1m30s", "500ms".
@@ -29,23 +29,23 @@ _YEAR_HOURS = 365 * _DAY_HOURS
 
 
 def format_time(seconds: float) -> str:
-    """The text of a metav1.Time: RFC 3339 in UTC, without a fraction."""
+    """Formats a metav1.Time: RFC 3339 in UTC, without a fraction."""
     return _format_seconds(int(seconds // 1))
 
 
-@lru_cache(maxsize=16)  # writes in the same second share the text
+@lru_cache(maxsize=16)  # writes in the same second share the string
 def _format_seconds(seconds: int) -> str:
     return f"{(_EPOCH + timedelta(seconds=seconds)).isoformat()[:19]}Z"  # strftime writes the year 1 as "1"
 
 
 def format_micro_time(seconds: float) -> str:
-    """The text of a metav1.MicroTime: RFC 3339 in UTC, with six digits of fraction."""
+    """Formats a metav1.MicroTime: RFC 3339 in UTC, with six fractional digits."""
     whole, micros = divmod(round(seconds * 1_000_000), 1_000_000)
     return f"{_format_seconds(whole)[:19]}.{micros:06d}Z"
 
 
 def format_local_time(seconds: float) -> str:
-    """For people, in the time zone of this machine, with milliseconds: "2026-01-02 17:04:05.120"."""
+    """Formats a time for display, in the local time zone, with milliseconds: "2026-01-02 17:04:05.120"."""
     return datetime.fromtimestamp(seconds).isoformat(" ", "milliseconds")  # noqa: DTZ006 - the local time is meant
 
 
@@ -88,7 +88,7 @@ def canonical_micro_time(text: str) -> str:
         try:
             canonical_time(f"{text[:19]}Z")
         except ValueError:
-            pass  # raised again below, with the whole text
+            pass  # raised again below, with the whole string
         else:
             return text
     seconds, rest = parse_time(text, _MICRO_LAYOUT), text[19:]
@@ -100,7 +100,7 @@ def canonical_micro_time(text: str) -> str:
 
 
 def age(timestamp: str | None, now: float) -> str:
-    """The text in kubectl's AGE column; "<unknown>" without a timestamp."""
+    """The value of kubectl's AGE column; "<unknown>" without a timestamp."""
     if not timestamp:
         return "<unknown>"
     return human_duration(now - parse_time(timestamp))
@@ -140,7 +140,7 @@ def _two(large: int, large_unit: str, small: int, small_unit: str) -> str:
 
 
 def duration_parts(text: str) -> list[tuple[str, str]]:
-    """(number, unit) of each part of a duration without a sign; [] for an invalid duration."""
+    """(number, unit) of each component of a duration without a sign; [] for an invalid duration."""
     return _PART.findall(text) if _WHOLE.fullmatch(text) else []
 
 

@@ -1,7 +1,7 @@
-"""Checks the types of an object's fields, and converts it to canonical form, like Go's JSON decoder in kube-apiserver.
+"""Typed decoding: checks an object's field types and converts it to canonical form, like kube-apiserver's decoder.
 
 The canonical form has no unknown fields, nulls, optional empty lists and maps, or zero values that Go omits. Quantities and times
-have their canonical text. A value of a wrong type is an error; unknown fields are returned to the caller.
+are in canonical form. A value of a wrong type is an error; unknown fields are returned to the caller.
 
     unknown = decode_typed(pod, find_type("core.v1.Pod"))        # ["spec.bogus", "spec.containers[0].x"]
 """
@@ -39,7 +39,7 @@ MAX_UNKNOWN = 100
 MAX_ITEMS = 10_000
 """Maximum number of structs in one list. No kind needs so many, and each step of a write takes time for each of them."""
 MAX_SCALARS = 20_000
-"""The same for texts, numbers and other items."""
+"""The same for strings, numbers and other items."""
 
 _Path = tuple[Any, Any] | None
 """(path of the parent, name, key or index); None for the object itself. It is only rendered for errors."""
@@ -168,7 +168,7 @@ _LEVELS = 2
 def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> list[str]:
     """Like `decode_typed`, but takes unchanged values from `known`, the object before the change, in canonical form.
 
-    `obj` may share parts with other objects, such as `known` and a patch: they are copied before they are converted.
+    `obj` may share values with other objects, such as `known` and a patch: they are copied before they are converted.
     """
     if type_.decode is not None:
         obj.update(deep_copy(obj))
@@ -188,7 +188,7 @@ def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> l
 
 
 _Level = tuple[dict[str, Any], dict[str, Any], list[str], list[str]]
-"""(a part of the object, the changed fields of it, names of changed values, names of fields with a level of their own)"""
+"""(a nested object, its changed fields, names of changed values, names of fields with a level of their own)"""
 
 
 def _changes(obj: dict[str, Any], known: dict[str, Any], depth: int, levels: list[_Level]) -> dict[str, Any]:
@@ -359,7 +359,7 @@ def _decode_bytes(value: Any, type_: Type, path: _Path, owner: Type, unknown: li
     body = text.rstrip("=")
     wrong = next((index for index, char in enumerate(body) if char not in _BASE64), None)
     if wrong is not None and text[wrong : wrong + 4 - wrong % 4].strip("=") == "":
-        wrong += 4 - wrong % 4  # complete padding, with more text after it
+        wrong += 4 - wrong % 4  # complete padding, with more data after it
     padding = len(text) - len(body)
     if wrong is None and (len(text) % 4 or padding > 2):
         wrong = len(text) - len(text) % 4

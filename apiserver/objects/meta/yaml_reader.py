@@ -1,14 +1,14 @@
-"""Reads YAML with the rules of Kubernetes:
+"""Parses YAML by the rules of Kubernetes.
 
     yes, on, y …     booleans, as in YAML 1.1
-    010, 0x8, 0b1    numbers, but 1:30 is text (in YAML 1.1, it is a number with base 60)
-    2020-01-01       text, like every date
+    010, 0x8, 0b1    numbers, but 1:30 is a string (in YAML 1.1, it is a number with base 60)
+    2020-01-01       a string, like every date
     <<: *defaults    adds the missing fields of a map from another one
 
 Values are built directly from the parser's events, and counted. A value that aliases repeat is counted each time, because a few
 lines of aliases can represent more than fits into memory.
 
-Source of the rules: sigs.k8s.io/yaml (goyaml.v2, resolve.go).
+Upstream: sigs.k8s.io/yaml (goyaml.v2, resolve.go).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import yaml
 
 MAX_DEPTH = 200
 MAX_EVENTS = 250_000
-"""Maximum number of values, keys, and ends of maps and lists in a document. Large CustomResourceDefinitions have 50,000."""
+"""Maximum number of values, keys, and ends of maps and lists in a document. Large CRDs have 50,000."""
 
 _PREFIX = "tag:yaml.org,2002:"
 _STARTS = frozenset("+-.0123456789yYnNtTfFoO~")
@@ -39,7 +39,7 @@ _INTEGER = re.compile(r"[-+]?(?:0[xX][0-9a-fA-F]++|0[oO]?[0-7]++|0[bB][01]++|[1-
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]++|[0-9]++(?:\.[0-9]*+)?)(?:[eE][-+]?[0-9]++)?")
 NUMBER = re.compile(f"(?:{_INTEGER.pattern}|{_FLOAT.pattern})$")
 MAX_DIGITS = 400
-"""Longer numbers are read as text."""
+"""Longer numbers are read as strings."""
 _MERGE = object()
 
 
@@ -47,7 +47,7 @@ class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[mi
     """Only the parser of this loader is used."""
 
 
-class _Pieces:
+class _ChunkReader:
     """A body as a file. The parser, written in C, only lets other threads run when it calls `read`."""
 
     name = "body"
@@ -62,7 +62,7 @@ class _Pieces:
         return self._body[at : at + size]
 
 
-class _Open:
+class _OpenCollection:
     """A map or a list whose end has not been read. size: the number of values in it so far."""
 
     __slots__ = ("value", "anchor", "size", "key", "has_key", "merged", "seen")
@@ -78,21 +78,21 @@ class _Open:
 
 
 def read_yaml(body: bytes) -> tuple[Any, list[str]]:
-    """Returns the value, and errors about repeated keys, such as `line 4: key "name" already set in map`.
+    """Returns the value, and errors for duplicate keys, such as `line 4: key "name" already set in map`.
 
     Raises yaml.YAMLError, or ValueError for a document that is too deep or too large, or has a value of an unknown type.
     """
     reader = _Reader()
-    for event in yaml.parse(_Pieces(body), Loader=_Loader):
+    for event in yaml.parse(_ChunkReader(body), Loader=_Loader):
         reader.take(event)
     return reader.result, reader.lines
 
 
 def read_documents(body: bytes) -> list[Any]:
-    """All documents of a file. The last of several equal keys counts. Raises the errors of `read_yaml`."""
+    """All documents of a file. The last of duplicate keys wins. Raises the errors of `read_yaml`."""
     documents = []
     reader = _Reader()
-    for event in yaml.parse(_Pieces(body), Loader=_Loader):
+    for event in yaml.parse(_ChunkReader(body), Loader=_Loader):
         reader.take(event)
         if type(event) is yaml.DocumentEndEvent:
             documents.append(reader.result)
@@ -105,7 +105,7 @@ class _Reader:
         self.result: Any = None
         self.lines: list[str] = []
         self._documents = 0
-        self._open: list[_Open] = []
+        self._open: list[_OpenCollection] = []
         self._anchors: dict[str, tuple[Any, int]] = {}  # → (value, its size)
         self._events = 0
 
@@ -124,7 +124,7 @@ class _Reader:
                 raise ValueError(f"unknown tag {event.tag}")
             if len(self._open) >= MAX_DEPTH:
                 raise ValueError("exceeded max depth")
-            self._open.append(_Open({} if kind is yaml.MappingStartEvent else [], event.anchor))
+            self._open.append(_OpenCollection({} if kind is yaml.MappingStartEvent else [], event.anchor))
         elif kind is yaml.MappingEndEvent or kind is yaml.SequenceEndEvent:
             ended = self._open.pop()
             for fields in ended.merged:
@@ -162,7 +162,7 @@ class _Reader:
             inside.has_key = False
             self._set(inside, value, event)
 
-    def _set(self, inside: _Open, value: Any, event: Any) -> None:
+    def _set(self, inside: _OpenCollection, value: Any, event: Any) -> None:
         key = inside.key
         if key is _MERGE:
             inside.merged += value if isinstance(value, list) else [value]

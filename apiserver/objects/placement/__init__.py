@@ -1,19 +1,19 @@
-"""What a pod needs, and where it fits: functions that the API server and its clients share.
+"""Helpers for pod resources and placement that the API server, scheduler, controllers and nodes share.
 
 nodes             node selectors, node affinity, taints and tolerations
 resources         requests and limits of pods, QoS classes
-resizing          what pods take from their nodes while they are being resized
-restarts          whether a container that has exited is started again
-node_features     what pods need that not all versions of the kubelet have
-host_ports        ports of the node that pods use
-references        the Secrets, ConfigMaps and claims that a pod uses
-volumes           persistent volumes and claims for them
-resource_claims   the claims for devices that a pod uses
+resizing          effective requests during an in-place resize
+restarts          container restart policies and rules
+node_features     node declared features that pods require
+host_ports        host ports and their conflicts
+references        the Secrets, ConfigMaps and PVCs that a pod references
+volumes           matching of PersistentVolumes and PVCs
+resource_claims   the ResourceClaims of a pod
 devices           CEL selectors and taints of devices
-services          where the connections to a Service go
-quotas            how much of a ResourceQuota an object uses
+services          headless Services and endpoint readiness
+quotas            the ResourceQuota usage of an object
 
-They expect valid objects; the rules that make them valid are in objects/kinds.
+They expect valid objects; validation is in objects/kinds. Upstream: mostly k8s.io/component-helpers.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from apiserver.objects.placement.nodes import (
     HARD_EFFECTS,
     PREFERRED,
     REQUIRED,
-    is_machine,
+    is_external_node,
     named_nodes,
     node_matches,
     pod_affinity_terms,
@@ -54,7 +54,7 @@ from apiserver.objects.placement.references import (
     DELETION_COST,
     MIRROR,
     ObjectKey,
-    named_parts,
+    named_references,
     objects_of_pod,
     reference_name,
 )
@@ -67,7 +67,7 @@ from apiserver.objects.placement.resource_claims import (
     claim_devices,
     claim_names,
     extended_resource_claim,
-    is_made_for,
+    is_owned_by_pod,
     is_reserved_for,
     pod_claims,
     reservation,
@@ -78,29 +78,29 @@ from apiserver.objects.placement.resources import (
     HUGE_PAGES,
     POD_RESOURCES,
     Resources,
-    amounts_of,
     count_resources,
     default_requests,
     is_native,
     pod_amounts,
     pod_requests,
     qos_class,
+    resource_list_of,
     sum_amounts,
 )
-from apiserver.objects.placement.restarts import RESTART_ALL, can_restart_all, find_rule, is_started_again
+from apiserver.objects.placement.restarts import RESTART_ALL, can_restart_all, find_rule, should_restart
 from apiserver.objects.placement.services import HEADLESS, is_endpoint_ready, is_headless
 from apiserver.objects.placement.volumes import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
     SELECTED_NODE,
-    claim_of,
     find_mismatch,
     is_bound_claim,
     is_free_volume,
-    is_kept_for,
+    is_prebound_to,
+    pvc_name_of,
     smallest_volume,
-    volume_reaches,
-    volume_suits,
-    waits_for_pod,
+    volume_fits_node,
+    volume_matches_claim,
+    waits_for_first_consumer,
 )

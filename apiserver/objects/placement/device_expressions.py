@@ -1,4 +1,4 @@
-"""Compiles the selectors of devices, and evaluates them. These are the fields of `device`:
+"""Compiles and evaluates the CEL device selectors of DRA. The variable `device` has these fields:
 
     driver                      the name of the driver
     attributes[domain].name     a string, an integer, a boolean, or a version with the functions of `semver`
@@ -7,7 +7,7 @@
 
 The domain of names without one is the name of the driver. A domain that a device does not have is an empty map.
 
-Source: Kubernetes dynamic-resource-allocation/cel/compile.go.
+Upstream: dynamic-resource-allocation/cel/compile.go.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from apiserver.objects.meta.cel import (
     BIND,
     DYN,
     Budget,
+    CelType,
     CompileError,
     CostError,
     EvaluationError,
@@ -28,7 +29,6 @@ from apiserver.objects.meta.cel import (
     Quantity,
     Semver,
     StructType,
-    Type,
     build_program,
     check_types,
     class_type,
@@ -38,22 +38,22 @@ from apiserver.objects.meta.cel import (
 MAX_DEVICE_NAMES = 32
 """Maximum number of attributes and capacities of a device."""
 MAX_VALUES = 4096
-"""The number of parsed versions, and of quantities, that are remembered."""
+"""Cache size for parsed versions, and for parsed quantities."""
 
 
-def _names(of: Type) -> Type:
+def _names(of: CelType) -> CelType:
     """A map by domain and name."""
-    inner = Type("map", Type("string", size=32), of, size=MAX_DEVICE_NAMES)
-    return Type("map", Type("string", size=63), inner, size=MAX_DEVICE_NAMES)
+    inner = CelType("map", CelType("string", size=32), of, size=MAX_DEVICE_NAMES)
+    return CelType("map", CelType("string", size=63), inner, size=MAX_DEVICE_NAMES)
 
 
 _DEVICE = StructType(
     "kubernetes.DRADevice",
     {
-        "driver": Type("string", size=63),
-        "attributes": _names(Type("dyn", size=64)),
-        "capacity": _names(Type("kubernetes.Quantity")),
-        "allowMultipleAllocations": Type("bool", size=1),
+        "driver": CelType("string", size=63),
+        "attributes": _names(CelType("dyn", size=64)),
+        "capacity": _names(CelType("kubernetes.Quantity")),
+        "allowMultipleAllocations": CelType("bool", size=1),
     },
 )
 _VARIABLES = {"device": _DEVICE, BIND: DYN}
@@ -107,10 +107,10 @@ def _capacity(value: Object) -> Quantity:
 class CompiledSelector:
     """A DeviceSelector."""
 
-    __slots__ = ("_max_cost", "_program", "cost")
+    __slots__ = ("_compiled", "_max_cost", "cost")
 
-    def __init__(self, program: Program, cost: float, max_cost: int) -> None:
-        self._program = program
+    def __init__(self, compiled: Program, cost: float, max_cost: int) -> None:
+        self._compiled = compiled
         self._max_cost = max_cost
         self.cost = cost
 
@@ -122,7 +122,7 @@ class CompiledSelector:
             "allowMultipleAllocations": bool(device.get("allowMultipleAllocations")),
         }
         try:
-            found = self._program.evaluate({"device": values}, Budget(self._max_cost))
+            found = self._compiled.evaluate({"device": values}, Budget(self._max_cost))
         except (CostError, EvaluationError) as error:
             raise ValueError(str(error)) from None
         if found.__class__ is not bool:
@@ -131,12 +131,12 @@ class CompiledSelector:
 
 
 def compile_selector(expression: str, max_cost: int) -> CompiledSelector:
-    """max_cost: of each evaluation. Raises ValueError with Kubernetes' text."""
+    """Compiles a selector. max_cost: the cost limit of each evaluation. Raises ValueError with Kubernetes' message."""
     try:
         node = check_types(expression, _VARIABLES)
-        program = build_program(expression, node, _VARIABLES)
+        compiled = build_program(expression, node, _VARIABLES)
     except CompileError as error:
         raise ValueError(f"compilation failed: {error}") from None
-    if program.type.name not in ("bool", "dyn"):
-        raise ValueError(f"must evaluate to bool or the unknown type, not {program.type}")
-    return CompiledSelector(program, estimate_cost(node), max_cost)
+    if compiled.type.name not in ("bool", "dyn"):
+        raise ValueError(f"must evaluate to bool or the unknown type, not {compiled.type}")
+    return CompiledSelector(compiled, estimate_cost(node), max_cost)

@@ -1,4 +1,4 @@
-"""Devices of nodes: CEL selectors, such as `device.attributes["gpu.example.com"].model == "a"`, and taints.
+"""DRA devices: CEL selectors, such as `device.attributes["gpu.example.com"].model == "a"`, and taints.
 
 `device_expressions` is loaded with the first selector, because most clusters have none.
 """
@@ -14,25 +14,25 @@ from apiserver.objects.meta import Object
 MAX_SELECTOR_COST = 1_000_000
 """The limit for the estimated cost of a selector, and for the cost of each evaluation."""
 MAX_SELECTORS = 1024
-"""The number of compiled selectors that are remembered."""
+"""Cache size for compiled selectors."""
 
 
 class DeviceSelector(Protocol):
-    """A compiled selector. cost: the highest that an evaluation can have."""
+    """A compiled selector. cost: the estimated worst-case cost of an evaluation."""
 
     cost: float
 
     def matches(self, driver: str, device: Object) -> bool:
-        """device: one of the `spec.devices` of a ResourceSlice of this driver.
+        """Whether the selector matches a device, an entry of `spec.devices` in a ResourceSlice of this driver.
 
-        Raises ValueError if the selector cannot be evaluated, for example because the device does not have an attribute.
-        This takes some microseconds: remember the answer if the same device is asked about again and again.
+        Raises ValueError if the selector cannot be evaluated, for example because the device lacks an attribute. An
+        evaluation takes some microseconds: cache the result if the same device is checked often.
         """
 
 
 @lru_cache(MAX_SELECTORS)
 def device_selector(expression: str) -> DeviceSelector:
-    """Compiles a selector. Raises ValueError with Kubernetes' text."""
+    """Compiles a selector. Raises ValueError with Kubernetes' message."""
     from apiserver.objects.placement.device_expressions import compile_selector
 
     return compile_selector(expression, MAX_SELECTOR_COST)
@@ -47,7 +47,7 @@ def device_taints(resource_slice: Object, device: Object, rules: Iterable[Object
     device: an entry of `spec.devices` of the ResourceSlice. rules: DeviceTaintRules.
 
     They are tolerated like taints of nodes: see `tolerates`. Callers check the effect: NoSchedule and NoExecute keep devices from
-    being allocated, NoExecute also evicts pods, all others have no effect. Source of the rules: Kubernetes,
+    being allocated, NoExecute also evicts pods, all others have no effect. Upstream: Kubernetes,
     dynamic-resource-allocation/resourceslice/tracker.
     """
     spec = resource_slice["spec"]

@@ -1,4 +1,4 @@
-"""The ports of the node that a pod uses. Source of the rules: Kubernetes pkg/scheduler (GetHostPorts, HostPortInfo)."""
+"""The host ports of a pod, and their conflicts. Upstream: pkg/scheduler (GetHostPorts, HostPortInfo)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ HostPort = tuple[str, str, int]
 """(address, protocol, port)."""
 ANY_ADDRESS = "0.0.0.0"
 PORTS_TAKEN = ("NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports")
-"""Reason and message in the status of a pod that the kubelet rejects. Source: Kubernetes pkg/kubelet/lifecycle/predicate.go."""
+"""Reason and message in the status of a pod that the kubelet rejects. Upstream: pkg/kubelet/lifecycle/predicate.go."""
 
 
 def host_ports(spec: Object) -> tuple[HostPort, ...]:

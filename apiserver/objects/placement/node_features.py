@@ -1,6 +1,6 @@
-"""What pods need that not all versions of the kubelet have. Nodes declare it in status.declaredFeatures.
+"""Node declared features (status.declaredFeatures): kubelet features that a pod requires of its node.
 
-Source: Kubernetes component-helpers, nodedeclaredfeatures.
+Upstream: component-helpers, nodedeclaredfeatures.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ RESIZE_POD_LEVEL = "InPlacePodLevelResourcesVerticalScaling"
 RESIZE_INIT_CONTAINERS = "InPlacePodVerticalScalingInitContainers"
 RESTART_ALL_CONTAINERS = "RestartAllContainersOnContainerExits"
 DECLARED_FEATURES = (RESIZE_POD_LEVEL, RESIZE_INIT_CONTAINERS, RESTART_ALL_CONTAINERS)
-"""What our nodes declare."""
+"""The features that this project's nodes declare."""
 
 
 def features_to_run(spec: Object) -> list[str]:
-    """What a node needs to run a pod with this spec."""
+    """The features that a node needs to run a pod with this spec."""
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         rules = container.get("restartPolicyRules")
         if rules and any(rule.get("action") == "RestartAllContainers" for rule in rules):
@@ -26,7 +26,7 @@ def features_to_run(spec: Object) -> list[str]:
 
 
 def features_to_resize(old: Object, new: Object) -> list[str]:
-    """What a node needs to resize a pod. old, new: specs with the same containers."""
+    """The features that a node needs to resize a pod. old, new: specs with the same containers."""
     needed = []
     if _resources(old) != _resources(new):
         needed.append(RESIZE_POD_LEVEL)

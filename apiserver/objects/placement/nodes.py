@@ -1,10 +1,10 @@
-"""Which nodes a pod may run on: node selectors, node affinity, taints and tolerations.
+"""Matches pods to nodes: node selectors, node affinity, taints and tolerations.
 
 A node selector matches if all requirements of one of its terms match; matchFields supports only metadata.name. A toleration
 matches a taint if key, effect and value are equal; an empty key with the operator Exists matches every key, an empty effect every
 effect.
 
-Source: Kubernetes component-helpers/scheduling/corev1.
+Upstream: component-helpers/scheduling/corev1.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 """The fields of every kind of affinity."""
 
 OWN_PREFIX = "nodes.kvcluster/"
-"""The beginning of the annotations that this project's nodes have."""
+"""The prefix of the annotations of this project's nodes."""
 TOPOLOGY_LABELS = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region")
 """The labels of a node that are copied to the pods that are bound to it."""
 
 
-def is_machine(node: Object) -> bool:
-    """Whether the node is a machine that has joined with a kubelet of its own, and not one of this project's nodes."""
+def is_external_node(node: Object) -> bool:
+    """Whether the node has joined with its own kubelet, and is not one of this project's nodes."""
     return not any(key.startswith(OWN_PREFIX) for key in node["metadata"].get("annotations") or ())
 
 
 def topology_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """What a pod gets of the labels of its node."""
+    """The topology labels that a pod inherits from its node."""
     return {label: labels[label] for label in TOPOLOGY_LABELS if label in labels}
 
 

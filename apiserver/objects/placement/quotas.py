@@ -1,14 +1,14 @@
-"""Computes how much of the ResourceQuotas of its namespace an object uses.
+"""Quota evaluators: compute the ResourceQuota usage of an object.
 
     count/RESOURCE.GROUP                      every stored object of any resource
-    pods, cpu, requests.…, limits.…           pods that have not ended
+    pods, cpu, requests.…, limits.…           pods that have not terminated
     services, services.nodeports, …           services, their node ports and load balancers
-    persistentvolumeclaims, requests.storage  claims; also of one storage class: gold.storageclass.storage.k8s.io/requests.storage
+    persistentvolumeclaims, requests.storage  PVCs; also by StorageClass: gold.storageclass.storage.k8s.io/requests.storage
     gpu.deviceclass.resource.k8s.io/devices   devices of a DeviceClass in ResourceClaims
     requests.example.com/gpu                  extended resources of pods, and devices of the DeviceClass that provides them
 
-Names of resources are like "pods" and "deployments.apps", amounts like {"requests.cpu": "500m", …}.
-Source: Kubernetes, pkg/quota/v1/evaluator/core.
+Resource names are like "pods" and "deployments.apps", usages like {"requests.cpu": "500m", …}.
+Upstream: pkg/quota/v1/evaluator/core.
 """
 
 from __future__ import annotations
@@ -27,7 +27,11 @@ from apiserver.objects.meta import (
     sum_quantities,
 )
 from apiserver.objects.placement.nodes import pod_affinity_terms
-from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM, extended_resource_claim, is_made_for
+from apiserver.objects.placement.resource_claims import (
+    EXTENDED_RESOURCE_CLAIM,
+    extended_resource_claim,
+    is_owned_by_pod,
+)
 from apiserver.objects.placement.resources import (
     CLASS_RESOURCES,
     HUGE_PAGES,
@@ -45,13 +49,13 @@ _BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
 RESOURCE_CLAIMS = "resourceclaims.resource.k8s.io"
 _DEVICES = ".deviceclass.resource.k8s.io/devices"
 _ALL_DEVICES = 32
-"""A claim for all devices of a class may get so many: the limit of an allocation."""
+"""The usage of a request for all devices of a class: the maximum size of an allocation."""
 _REQUIRED = ("cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory")
 _POD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 
 
 class DeviceObjects(NamedTuple):
-    """What the usage of ResourceClaims depends on: all DeviceClasses, and the pods, by uid, and claims of the namespace."""
+    """The inputs for the usage of ResourceClaims: all DeviceClasses, and the namespace's pods (by UID) and claims."""
 
     classes: list[Object]
     pods: Mapping[str, Object]
@@ -164,16 +168,16 @@ def _device_usage(claim: Object, devices: DeviceObjects, now_s: float) -> Object
 
 
 def _usage_of_owner(claim: Object, devices: DeviceObjects, now_s: float) -> Mapping[str, str]:
-    """What the pod of a claim for extended resources already uses. Each pod has only one such claim: the first."""
+    """The usage of the pod that owns a ResourceClaim for extended resources. Only a pod's first such claim counts."""
     if not _is_for_extended_resources(claim):
         return {}
     owners = [devices.pods.get(reference["uid"]) for reference in claim["metadata"].get("ownerReferences") or ()]
-    pod = next((owner for owner in owners if owner is not None and is_made_for(claim, owner)), None)
+    pod = next((owner for owner in owners if owner is not None and is_owned_by_pod(claim, owner)), None)
     if pod is None:
         return {}
     first = extended_resource_claim(pod)
     if not first:
-        made = [each for each in devices.claims if _is_for_extended_resources(each) and is_made_for(each, pod)]
+        made = [each for each in devices.claims if _is_for_extended_resources(each) and is_owned_by_pod(each, pod)]
         first = min((*made, claim), key=_by_age)["metadata"]["name"]
     return usage_of("pods", pod, now_s) if first == claim["metadata"]["name"] else {}
 
@@ -187,7 +191,7 @@ def _by_age(obj: Object) -> tuple[str, str]:
 
 
 def missing_amounts(pod: Object, names: Iterable[str]) -> dict[str, list[str]]:
-    """The amounts of cpu and memory that a pod must set because of a quota, and the containers that do not set them."""
+    """The cpu and memory requests and limits that a quota requires of a pod, with the containers that lack them."""
     spec = pod["spec"]
     needed = [name for name in names if name in _REQUIRED]
     shared = spec.get("resources") or {}
@@ -206,7 +210,7 @@ def missing_amounts(pod: Object, names: Iterable[str]) -> dict[str, list[str]]:
 
 
 def is_in_scope(quota: Object, resource_name: str, obj: Object) -> bool:
-    """Whether the quota counts the object. Only pods and claims can be in a scope."""
+    """Whether the quota counts the object. Only pods and PVCs can be in a scope."""
     spec = quota.get("spec") or {}
     terms = [{"scopeName": scope, "operator": "Exists"} for scope in spec.get("scopes") or ()]
     terms += (spec.get("scopeSelector") or {}).get("matchExpressions") or ()

@@ -1,10 +1,10 @@
-"""Computes what a pod takes from its node while it is being resized.
+"""Computes the effective requests of a pod during an in-place resize.
 
-spec.resources is what its user wants. The status says what the node has set aside for it (allocatedResources) and what its
-containers have at present (resources). Until all three are equal, the pod takes the most of each resource; what its
-node can never give it (PodResizePending: Infeasible) does not count.
+spec.resources holds the desired resources. The status holds those that the node has allocated (allocatedResources) and
+those that the containers actually have (resources). Until all three are equal, the maximum of each resource counts. The
+desired resources do not count if the resize is infeasible (PodResizePending: Infeasible).
 
-Source: Kubernetes component-helpers, resource/helpers.go (PodRequests with UseStatusResources).
+Upstream: component-helpers, resource/helpers.go (PodRequests with UseStatusResources).
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from apiserver.objects.meta import Object
 from apiserver.objects.placement.resources import Resources, pod_requests
 
 INFEASIBLE, DEFERRED = "Infeasible", "Deferred"
-"""The reasons of the condition PodResizePending: the node can never do it, or not at present."""
+"""The reasons of the condition PodResizePending: the resize is infeasible, or deferred."""
 RESIZE_PENDING = "PodResizePending"
 _STATUSES = (("containers", "containerStatuses"), ("initContainers", "initContainerStatuses"))
 
 
 def reserved_requests(pod: Object, defaults: Resources | None = None) -> Resources:
-    """What the pod takes from its node. defaults: for containers without a request."""
+    """The effective requests of the pod on its node. defaults: for containers without a request."""
     spec = pod.get("spec") or {}
     wanted = pod_requests(spec, defaults)
     # Only a resize, an ephemeral container or another change of the spec increases the generation.
@@ -44,12 +44,12 @@ def _is_infeasible(pod: Object) -> bool:
 
 
 def allocated_spec(pod: Object) -> Object:
-    """The spec, with the requests that the node has set aside. The same object if the status has none."""
+    """The spec with the allocated requests. The same object if the status has none."""
     return _with_requests(pod, lambda status: status.get("allocatedResources"))
 
 
 def _actual_spec(pod: Object) -> Object:
-    """The spec, with the requests that the containers have at present."""
+    """The spec with the actual requests of the containers."""
     return _with_requests(pod, lambda status: (status.get("resources") or {}).get("requests"))
 
 

@@ -1,8 +1,10 @@
-"""Which ResourceClaims a pod uses, and whether they are reserved for it.
+"""The ResourceClaims of a pod, and whether they are reserved for it.
 
-A pod names a claim, or a template from which the controller of resource claims makes one and notes its name in
-`status.resourceClaimStatuses`. The scheduler makes the claim for extended resources that a DeviceClass provides.
-Source of the rules: Kubernetes, staging/src/k8s.io/dynamic-resource-allocation/resourceclaim.
+A pod names a ResourceClaim or a ResourceClaimTemplate. For a template, the ResourceClaim controller creates the claim
+and records its name in `status.resourceClaimStatuses`. The scheduler creates the claim for extended resources that a
+DeviceClass provides.
+
+Upstream: staging/src/k8s.io/dynamic-resource-allocation/resourceclaim.
 """
 
 from __future__ import annotations
@@ -23,15 +25,15 @@ class PodClaim(NamedTuple):
     """An entry of a pod's `spec.resourceClaims`."""
 
     name: str
-    """In the pod; containers refer to it."""
+    """The name in the pod, which containers refer to."""
     claim_name: str
-    """Of the ResourceClaim; "" if it has not been made yet."""
+    """The name of the ResourceClaim; "" if it has not been created yet."""
     template_name: str
-    """Of the ResourceClaimTemplate; "" for claims that users create. A claim from a template must pass `is_made_for`."""
+    """The ResourceClaimTemplate; "" for claims that users create. A claim from a template must pass `is_owned_by_pod`."""
 
 
 def uses_claims(pod: Object) -> bool:
-    """Whether the pod needs ResourceClaims, or the scheduler has made one for it. It is quick, because most pods do not."""
+    """Whether the pod needs ResourceClaims, or the scheduler has created one for it. Fast, because most pods have none."""
     return "resourceClaims" in pod["spec"] or "extendedResourceClaimStatus" in (pod.get("status") or ())
 
 
@@ -54,13 +56,13 @@ def pod_claims(pod: Object) -> list[PodClaim]:
 
 
 def extended_resource_claim(pod: Object) -> str:
-    """The name of the claim that the scheduler has made for the pod's extended resources, or ""."""
+    """The name of the claim that the scheduler has created for the pod's extended resources, or ""."""
     status = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
     return str(status.get("resourceClaimName") or "")
 
 
 def claim_names(pod: Object) -> list[str]:
-    """The names of all ResourceClaims of the pod that have been made."""
+    """The names of all ResourceClaims of the pod that have been created."""
     names = [*(claim.claim_name for claim in pod_claims(pod)), extended_resource_claim(pod)]
     return [name for name in names if name]
 
@@ -71,8 +73,8 @@ def claim_devices(claim: Object) -> list[Object]:
     return (allocation.get("devices") or {}).get("results") or []
 
 
-def is_made_for(claim: Object, pod: Object) -> bool:
-    """Whether the pod is the controller of the claim."""
+def is_owned_by_pod(claim: Object, pod: Object) -> bool:
+    """Whether the pod is the controller owner of the ResourceClaim."""
     references = claim["metadata"].get("ownerReferences") or ()
     return any(reference.get("controller") and reference["uid"] == pod["metadata"]["uid"] for reference in references)
 

@@ -1,8 +1,8 @@
-"""Computes how much of a node's resources a pod needs, and its QoS class.
+"""Computes the resource requests and limits of a pod, and its QoS class.
 
 The requests of a pod are its own (spec.resources) or else those of its containers, plus spec.overhead.
 
-Source: Kubernetes component-helpers, resource/helpers.go.
+Upstream: component-helpers, resource/helpers.go.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ Resources = dict[str, int]
 """CPU in millicores, everything else in whole units, such as bytes."""
 
 POD_RESOURCES = ("cpu", "memory")
-"""The resources that spec.resources can give to all containers of a pod together."""
+"""The resources that can be set at pod level, in spec.resources."""
 HUGE_PAGES = "hugepages-"
-"""Names of resources begin with it: "hugepages-2Mi"."""
+"""The prefix of huge page resources, such as "hugepages-2Mi"."""
 CLASS_RESOURCES = "deviceclass.resource.kubernetes.io/"
 """Each DeviceClass provides an extended resource with this prefix and its name."""
 
@@ -48,19 +48,20 @@ def pod_requests(spec: Object, defaults: Resources | None = None) -> Resources:
     return total
 
 
-def sum_containers(spec: Object, amounts_of: Callable[[Object], Mapping[str, Any]]) -> dict[str, Any]:
-    """The amounts of each resource that the containers of a pod need together. amounts_of: those of one container.
+def sum_containers(spec: Object, resource_list_of: Callable[[Object], Mapping[str, Any]]) -> dict[str, Any]:
+    """The total of each resource over the containers of a pod. resource_list_of: returns the resources of one
+    container.
 
-    Init containers run before the others, one after the other, except for sidecars (restartPolicy Always), which keep running.
+    Init containers run sequentially before the others, except for sidecars (restartPolicy Always), which keep running.
     So a pod needs containers + sidecars, or more if an init container and the sidecars before it need more.
     """
     total: dict[str, Any] = {}
     for container in spec.get("containers") or ():
-        _add(total, amounts_of(container))
+        _add(total, resource_list_of(container))
     sidecars: dict[str, Any] = {}
     start: dict[str, Any] = {}
     for container in spec.get("initContainers") or ():
-        amounts = amounts_of(container)
+        amounts = resource_list_of(container)
         if container.get("restartPolicy") == "Always":
             _add(sidecars, amounts)
             continue
@@ -89,15 +90,16 @@ def _requests_of(container: Object, defaults: Resources | None) -> Resources:
     return {**defaults, **requests} if defaults else requests
 
 
-def amounts_of(container: Object, field: str) -> Object:
-    """The requests (field "requests") or limits ("limits") of a container, or those that a pod has for all its containers."""
+def resource_list_of(container: Object, field: str) -> Object:
+    """The requests or limits of a container, or the pod-level ones of a spec. field: "requests" or "limits"."""
     return (container.get("resources") or {}).get(field) or {}
 
 
 def sum_amounts(spec: Object, field: str) -> dict[str, Decimal]:
     """The sum of the containers' requests (field "requests") or limits ("limits")."""
     return sum_containers(
-        spec, lambda container: {name: parse_quantity(text) for name, text in amounts_of(container, field).items()}
+        spec,
+        lambda container: {name: parse_quantity(text) for name, text in resource_list_of(container, field).items()},
     )
 
 
@@ -105,13 +107,13 @@ def pod_amounts(spec: Object, field: str) -> Object:
     """The requests or limits of a pod without its overhead: {"memory": "1Gi", …}. field: "requests" or "limits"."""
     families: dict[str, str] = {}
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
-        for name, text in amounts_of(container, field).items():
+        for name, text in resource_list_of(container, field).items():
             if name not in families and parse_quantity(text):
                 families[name] = quantity_family(text)
     total: Object = {
         name: format_quantity(amount, families.get(name, "")) for name, amount in sum_amounts(spec, field).items()
     }
-    return total | {name: text for name, text in amounts_of(spec, field).items() if name in POD_RESOURCES}
+    return total | {name: text for name, text in resource_list_of(spec, field).items() if name in POD_RESOURCES}
 
 
 def qos_class(spec: Object) -> str:
@@ -122,7 +124,10 @@ def qos_class(spec: Object) -> str:
     shared = spec.get("resources") or {}
     whole = [{"resources": shared}] if shared.get("requests") or shared.get("limits") else None
     for container in whole or (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
-        requests, limits = _positive(amounts_of(container, "requests")), _positive(amounts_of(container, "limits"))
+        requests, limits = (
+            _positive(resource_list_of(container, "requests")),
+            _positive(resource_list_of(container, "limits")),
+        )
         is_guaranteed = is_guaranteed and len(limits) == len(POD_RESOURCES) and requests == limits
         requested |= requests
         limited |= limits

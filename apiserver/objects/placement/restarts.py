@@ -1,7 +1,7 @@
-"""Decides whether a container that has exited is started again.
+"""Container restart policy: decides whether a container that has exited is restarted.
 
 The first of its restartPolicyRules that matches the exit code decides; then its own restartPolicy; then that of the pod.
-Source: Kubernetes pkg/api/v1/pod/util.go.
+Upstream: pkg/api/v1/pod/util.go.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ def find_rule(container: Object, exit_code: int) -> str:
     return ""
 
 
-def is_started_again(container: Object, exit_code: int, pod_policy: str) -> bool:
-    """Whether a container that has ended is started again. pod_policy: the pod's restartPolicy."""
+def should_restart(container: Object, exit_code: int, pod_policy: str) -> bool:
+    """Whether a container that has exited is restarted. pod_policy: the pod's restartPolicy."""
     if find_rule(container, exit_code):
         return True
     policy = container.get("restartPolicy") or pod_policy

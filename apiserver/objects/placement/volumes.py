@@ -1,8 +1,8 @@
-"""Which persistent volume fits a claim, and on which nodes it can be mounted.
+"""Matches PersistentVolumes (PVs) to PersistentVolumeClaims (PVCs), and checks their node affinity.
 
     claim ──volumeName──▶ volume ──claimRef──▶ claim      both, and the annotation BIND_COMPLETED: the claim is bound
 
-Source: Kubernetes, Persistent Volumes; component-helpers/storage/volume.
+Upstream: component-helpers/storage/volume.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from apiserver.objects.placement.nodes import selector_matches
 BIND_COMPLETED = "pv.kubernetes.io/bind-completed"
 BOUND_BY_CONTROLLER = "pv.kubernetes.io/bound-by-controller"
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
-"""Annotation of a claim: the node of its first pod. The provisioner creates the volume for this node."""
+"""Annotation of a PVC: the node of its first consumer. The provisioner creates the PV for this node."""
 NO_PROVISIONER = "kubernetes.io/no-provisioner"
 
 
-def claim_of(volume: Object, pod_name: str) -> str:
-    """The name of the claim behind a volume of a pod; "" for other volumes. That of an ephemeral one may not exist yet."""
+def pvc_name_of(volume: Object, pod_name: str) -> str:
+    """The name of the PVC behind a pod's volume; "" for other volumes. An ephemeral volume's PVC may not exist yet."""
     if volume.get("ephemeral"):
         return f"{pod_name}-{volume['name']}"
     return str((volume.get("persistentVolumeClaim") or {}).get("claimName") or "")
@@ -30,13 +30,13 @@ def is_bound_claim(claim: Object) -> bool:
     return bool(claim["spec"].get("volumeName")) and BIND_COMPLETED in (claim["metadata"].get("annotations") or {})
 
 
-def waits_for_pod(storage_class: Object | None) -> bool:
-    """Whether claims of this class are bound only after a pod that uses them was scheduled."""
+def waits_for_first_consumer(storage_class: Object | None) -> bool:
+    """Whether PVCs of this class are bound only after a pod that uses them was scheduled (WaitForFirstConsumer)."""
     return storage_class is not None and storage_class.get("volumeBindingMode") == "WaitForFirstConsumer"
 
 
-def is_kept_for(volume: Object, claim: Object) -> bool:
-    """Whether the volume's claimRef names this claim. Without a uid it matches every claim of that name."""
+def is_prebound_to(volume: Object, claim: Object) -> bool:
+    """Whether the PV's claimRef names this PVC. Without a UID it matches every PVC of that name."""
     reference, metadata = volume["spec"].get("claimRef") or {}, claim["metadata"]
     names = reference.get("namespace"), reference.get("name")
     return names == (metadata["namespace"], metadata["name"]) and reference.get("uid") in (None, "", metadata["uid"])
@@ -55,7 +55,7 @@ def size_of_volume(volume: Object) -> int:
 
 
 def find_mismatch(volume: Object, claim: Object) -> str:
-    """Why a claim may not have a volume, even if it names it: its size, class, volume mode or access modes. "" if it may."""
+    """Why a PVC cannot bind to a PV, even if it names it: size, class, volume mode or access modes. "" if it can."""
     offered, wanted = volume["spec"], claim["spec"]
     requested = ((wanted.get("resources") or {}).get("requests") or {}).get("storage", 0)
     if size_of_volume(volume) < int_value(requested):
@@ -69,8 +69,8 @@ def find_mismatch(volume: Object, claim: Object) -> str:
     return ""
 
 
-def volume_suits(volume: Object, claim: Object) -> bool:
-    """Whether a volume meets all requirements of the claim, also those for its labels."""
+def volume_matches_claim(volume: Object, claim: Object) -> bool:
+    """Whether a PV meets all requirements of the PVC, including its label selector."""
     selector = claim["spec"].get("selector")
     if find_mismatch(volume, claim):
         return False
@@ -82,7 +82,7 @@ def smallest_volume(volumes: Iterable[Object]) -> Object | None:
     return min(volumes, key=lambda volume: (size_of_volume(volume), volume["metadata"]["name"]), default=None)
 
 
-def volume_reaches(volume: Object, node_name: str, node_labels: Mapping[str, str]) -> bool:
+def volume_fits_node(volume: Object, node_name: str, node_labels: Mapping[str, str]) -> bool:
     """Whether the node affinity of the volume allows the node."""
     required = (volume["spec"].get("nodeAffinity") or {}).get("required")
     return selector_matches(required, node_name, dict(node_labels))

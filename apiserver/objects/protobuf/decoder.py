@@ -38,12 +38,12 @@ from kvcluster.encoding.varints import read_varint
 Reader = Callable[[bytes, int, int, Object, int], None]
 """Reads a message: (data, begin, end, object to fill, depth)."""
 ValueReader = Callable[[bytes, int, int, int], Any]
-"""Reads a value that is written with its length: (data, begin, end, depth) → value."""
+"""Reads a length-delimited value: (data, begin, end, depth) → value."""
 FieldReader = Callable[[bytes, int, int, Object, int], int]
-"""Reads a field behind its tag: (data, at, end, object to fill, depth) → position of the next tag."""
+"""Reads a field after its tag: (data, at, end, object to fill, depth) → position of the next tag."""
 
 MAX_ITEMS, MAX_SCALARS = 10_000, 20_000
-"""Messages in one list, and other values. The limits are the same as for JSON."""
+"""Maximum number of messages, and of other values, in one list. The limits are the same as for JSON."""
 
 # How the loop reads a field. _OTHER: it calls the field's FieldReader.
 _STRING, _MESSAGE, _INT, _BOOLEAN, _OTHER = range(5)
@@ -382,7 +382,7 @@ def _int_or_string(data: bytes, at: int, end: int, depth: int) -> int | str:
 
 
 def _raw(data: bytes, at: int, end: int, depth: int) -> Any:
-    """A message with one field of JSON text (RawExtension, FieldsV1, JSON). None if it is empty."""
+    """A message with one field of JSON (RawExtension, FieldsV1, JSON). None if it is empty."""
     found = b""
     while at < end:
         tag, at = read_varint(data, at)

@@ -23,9 +23,9 @@ from apiserver.objects.protobuf.table import WireField, fields_of
 from apiserver.objects.protobuf.wire import BYTES, FIXED64, VARINT, delimited, heads_of, tag_of
 from kvcluster.encoding.varints import encode_varint
 
-Parts = list[bytes]
-Put = Callable[[Any, Parts], None]
-"""Adds an encoded field, with its tag, to the parts: (value, parts)."""
+Chunks = list[bytes]
+Put = Callable[[Any, Chunks], None]
+"""Appends an encoded field, with its tag, to the chunks: (value, chunks)."""
 Body = Callable[[Any], bytes]
 """Encodes a value, without tag and length."""
 
@@ -36,9 +36,9 @@ def encode_message(name: str, obj: Object) -> bytes:
 
 
 _KEPT = 128
-"""How many encoded values a scalar field keeps, and how many characters a kept value has at most."""
+"""How many encoded values a scalar field caches, and the maximum length of a cached value in characters."""
 _Entry = tuple[dict[Any, bytes] | None, Put]
-"""(encoded fields by value, None for a field that is no scalar; the function that encodes the field)"""
+"""(encoded fields by value, None for a field that is not a scalar; the function that encodes the field)"""
 _writers: dict[str, Body] = {}
 
 
@@ -61,32 +61,32 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
     find = entries.get
 
     def write(obj: Object) -> bytes:
-        parts: Parts = []
+        chunks: Chunks = []
         for key, value in obj.items():
             entry = find(key)
             if entry is None or value is None:
                 continue
             kept, put = entry
             if kept is None:
-                put(value, parts)
+                put(value, chunks)
                 continue
             written = kept.get(value)
             if written is not None:
-                parts.append(written)
+                chunks.append(written)
                 continue
-            begin = len(parts)
-            put(value, parts)
+            begin = len(chunks)
+            put(value, chunks)
             if len(kept) < _KEPT and (type(value) is not str or len(value) < _KEPT):
-                kept[value] = b"".join(parts[begin:])
-        return b"".join(parts)
+                kept[value] = b"".join(chunks[begin:])
+        return b"".join(chunks)
 
     def write_with_inlines(obj: Object) -> bytes:
-        parts = [write(obj)]
+        chunks = [write(obj)]
         for number, inner in inlines or ():
             body = inner(obj)  # it encodes only the fields that it knows
             if body:
-                parts.append(delimited(number, body))
-        return b"".join(parts)
+                chunks.append(delimited(number, body))
+        return b"".join(chunks)
 
     return write if inlines is None else write_with_inlines
 
@@ -104,13 +104,13 @@ def _put(field: WireField) -> Put:
         return _put_number(tag_of(number, VARINT), field.drops_zero)
     if kind == "double":
         tag64 = tag_of(number, FIXED64)
-        return lambda value, parts: parts.append(tag64 + struct.pack("<d", value))
+        return lambda value, chunks: chunks.append(tag64 + struct.pack("<d", value))
     if kind[0] == "[" and kind[1:-1] in _NUMBERS:
         return _put_numbers(tag_of(number, VARINT))
     if kind[0] == "[":
         return _put_list(number, body_of(kind[1:-1]))
     if kind == "{string}":
-        return _put_texts(number)
+        return _put_string_map(number)
     if kind[0] == "{":
         return _put_map(number, body_of(kind[1:-1]))
     return put_body(number, body_of(kind))
@@ -121,29 +121,29 @@ _SCALARS = (*_NUMBERS, "string", "quantity", "time", "int-or-string")
 
 
 def _put_number(tag: bytes, drops_zero: bool) -> Put:
-    def put(value: int, parts: Parts) -> None:
+    def put(value: int, chunks: Chunks) -> None:
         if value or not drops_zero:
-            parts.append(tag + encode_varint(value))
+            chunks.append(tag + encode_varint(value))
 
     return put
 
 
 def _put_numbers(tag: bytes) -> Put:
-    def put(values: list[int], parts: Parts) -> None:
+    def put(values: list[int], chunks: Chunks) -> None:
         for value in values:
-            parts.append(tag + encode_varint(value))
+            chunks.append(tag + encode_varint(value))
 
     return put
 
 
 def put_body(number: int, make: Body) -> Put:
-    """Adds a field that is written with its length."""
+    """Returns a function that appends a length-delimited field."""
     heads, tag = heads_of(number), tag_of(number, BYTES)
 
-    def put(value: Any, parts: Parts) -> None:
+    def put(value: Any, chunks: Chunks) -> None:
         body = make(value)
         size = len(body)
-        parts += (heads[size], body) if size < 128 else (tag, encode_varint(size), body)
+        chunks += (heads[size], body) if size < 128 else (tag, encode_varint(size), body)
 
     return put
 
@@ -151,11 +151,11 @@ def put_body(number: int, make: Body) -> Put:
 def _put_list(number: int, make: Body) -> Put:
     heads, tag = heads_of(number), tag_of(number, BYTES)
 
-    def put(values: list[Any], parts: Parts) -> None:
+    def put(values: list[Any], chunks: Chunks) -> None:
         for value in values:
             body = make(value)
             size = len(body)
-            parts += (heads[size], body) if size < 128 else (tag, encode_varint(size), body)
+            chunks += (heads[size], body) if size < 128 else (tag, encode_varint(size), body)
 
     return put
 
@@ -164,32 +164,32 @@ def _put_map(number: int, make: Body) -> Put:
     tag = tag_of(number, BYTES)
     put_key, put_value = put_body(1, str.encode), put_body(2, make)
 
-    def put(values: Object, parts: Parts) -> None:
+    def put(values: Object, chunks: Chunks) -> None:
         for key, value in values.items():
-            entry: Parts = []
+            entry: Chunks = []
             put_key(key, entry)
             put_value(value, entry)
-            parts += (tag, encode_varint(sum(map(len, entry))), *entry)
+            chunks += (tag, encode_varint(sum(map(len, entry))), *entry)
 
     return put
 
 
-def _put_texts(number: int) -> Put:
+def _put_string_map(number: int) -> Put:
     """A map from strings to strings, such as labels."""
     heads, tag = heads_of(number), tag_of(number, BYTES)
     key_heads, value_heads = heads_of(1), heads_of(2)
     slow = _put_map(number, str.encode)
 
-    def put(values: Object, parts: Parts) -> None:
+    def put(values: Object, chunks: Chunks) -> None:
         for key, value in values.items():
             left, right = key.encode(), value.encode()
             size = len(left) + len(right) + 4
             if size < 128:
-                parts += (heads[size], key_heads[len(left)], left, value_heads[len(right)], right)
+                chunks += (heads[size], key_heads[len(left)], left, value_heads[len(right)], right)
             elif len(left) < 128 and len(right) < 128:
-                parts += (tag, encode_varint(size), key_heads[len(left)], left, value_heads[len(right)], right)
+                chunks += (tag, encode_varint(size), key_heads[len(left)], left, value_heads[len(right)], right)
             else:
-                slow({key: value}, parts)
+                slow({key: value}, chunks)
 
     return put
 

@@ -1,4 +1,4 @@
-"""The envelope of a protobuf message (apiVersion and kind), and the framing of lists and watches.
+"""The runtime.Unknown envelope of a protobuf message (apiVersion and kind), and the framing of lists and watches.
 
 envelope    the bytes `k8s\\0`, then a runtime.Unknown: {1: {1: apiVersion, 2: kind}, 2: message}
 list        the message {1: ListMeta, 2: message of each item}, in an envelope
@@ -102,12 +102,12 @@ def encode_list(api_version: str, kind: str, metadata: dict[str, Any], messages:
 
 
 def encode_items(messages: Iterable[bytes]) -> bytes:
-    """Some items of a list."""
+    """Encodes a batch of list items."""
     return b"".join([delimited(2, message) for message in messages])
 
 
 def frame_list(api_version: str, kind: str, metadata: dict[str, Any], items_bytes: int) -> tuple[bytes, bytes]:
-    """What comes before and after the items of a list. items_bytes: the length of all encoded items."""
+    """The bytes before and after the items of a list. items_bytes: the length of all encoded items."""
     own = delimited(1, encode_message("meta.v1.ListMeta", metadata))
     return _begin(api_version, kind, len(own) + items_bytes) + own, _END
 

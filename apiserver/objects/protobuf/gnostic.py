@@ -1,4 +1,4 @@
-"""Encodes OpenAPI documents in protobuf, for Go clients that accept no JSON: the messages openapi.v2 and openapi.v3 of gnostic.
+"""Encodes OpenAPI documents as gnostic's protobuf messages (openapi.v2, openapi.v3), for Go clients without JSON.
 
 The tables below give the number and type of each field of the JSON document. Fields that are not in the tables are left out. A
 type is a scalar, the name of a table, a list `[T]`, or
@@ -136,18 +136,18 @@ class _Writer:
             puts = self._puts[name] = {
                 field: self._put(text) for field, text in self._tables[name].items() if field != "x-"
             }
-        parts: list[bytes] = []
+        chunks: list[bytes] = []
         others = puts.get("*")
         extension = self._tables[name].get("x-")
         for key, value in obj.items():
             put = puts.get(key)
             if put is not None:
-                put(value, parts)
+                put(value, chunks)
             elif extension and key[:2] == "x-":
-                parts.append(delimited(int(extension), delimited(1, key.encode()) + delimited(2, _any(value))))
+                chunks.append(delimited(int(extension), delimited(1, key.encode()) + delimited(2, _any(value))))
             elif others is not None:
-                others((key, value), parts)
-        return b"".join(parts)
+                others((key, value), chunks)
+        return b"".join(chunks)
 
     def _put(self, text: str) -> Put:
         """The function that writes a field. text: its entry in the table."""
@@ -155,17 +155,17 @@ class _Writer:
         number = int(number_text)
         if kind in ("boolean", "int64"):
             tag = tag_of(number, VARINT)
-            return lambda value, parts: parts.append(tag + encode_varint(int(value)))
+            return lambda value, chunks: chunks.append(tag + encode_varint(int(value)))
         if kind == "double":
             tag = tag_of(number, FIXED64)
-            return lambda value, parts: parts.append(tag + struct.pack("<d", value))
+            return lambda value, chunks: chunks.append(tag + struct.pack("<d", value))
         if kind[0] != "[":
             return put_body(number, self._body(kind))
         put_item = self._put(f"{number} {kind[1:-1]}")
 
-        def put(values: Any, parts: list[bytes]) -> None:
+        def put(values: Any, chunks: list[bytes]) -> None:
             for value in values:
-                put_item(value, parts)
+                put_item(value, chunks)
 
         return put
 

@@ -1,4 +1,4 @@
-"""The fields of each protobuf message of the Kubernetes API, from a generated table that is loaded when it is first needed.
+"""The fields of each protobuf message of the Kubernetes API, loaded lazily from a generated table.
 
 `messages.json` is written by `make kinds`; do not edit it by hand. It has one message per line. A message has the
 name of its type in apiserver.objects.kinds ("core.v1.Pod"), a field its name in JSON:

@@ -1,6 +1,6 @@
-"""Reads and writes the basic parts of protobuf: varints, tags and lengths. Skips unknown fields.
+"""The protobuf wire format: reads and writes varints, tags and lengths, and skips unknown fields.
 
-The bytes come from clients, so every length is checked against the end of the message that contains it. Error texts are those
+The bytes come from clients, so every length is checked against the end of the message that contains it. Error messages are those
 of Kubernetes' generated Go code.
 """
 
@@ -36,7 +36,7 @@ def too_deep() -> ProtobufError:
 
 
 def read_length(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """(begin, end) of a value that is preceded by its length. Raises ProtobufError."""
+    """(begin, end) of a length-delimited value. Raises ProtobufError."""
     size = data[at]
     at += 1
     if size >= 128:
@@ -86,5 +86,5 @@ def heads_of(number: int) -> list[bytes]:
 
 
 def delimited(number: int, body: bytes) -> bytes:
-    """A field that is written with its length: tag, length, body."""
+    """Encodes a length-delimited field: tag, length, body."""
     return b"".join((tag_of(number, BYTES), encode_varint(len(body)), body))

@@ -1,1 +1,1 @@
-"""admissionregistration.k8s.io/v1: webhooks and policies that check or change objects before they are stored."""
+"""admissionregistration.k8s.io/v1: configurations of admission webhooks and admission policies."""

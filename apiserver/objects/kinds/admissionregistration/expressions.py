@@ -1,12 +1,14 @@
-"""Compiles the CEL expressions of webhooks and admission policies. These are their variables:
+"""Compiles the CEL expressions of webhooks and admission policies.
+
+The expressions can use these variables:
 
     object, oldObject            the object that will be stored, and the stored one; null if there is none
     request                      the request, as in an AdmissionReview
-    namespaceObject              the namespace; null for cluster-wide objects, and in matchConditions
+    namespaceObject              the namespace; null for cluster-scoped objects, and in matchConditions
     authorizer                   checks permissions; authorizer.requestResource: for the object of the request
     params, variables            only in policies: the parameter object of the binding, and the variables of the policy
 
-Source: Kubernetes apiserver/pkg/admission/plugin/cel/compile.go.
+Upstream: apiserver/pkg/admission/plugin/cel/compile.go.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 
-from apiserver.objects.meta.cel import DYN, CompileError, Program, StructType, Type, compile_expression, parse_type
+from apiserver.objects.meta.cel import DYN, CelType, CompileError, Program, StructType, compile_expression, parse_type
 
 _STRING, _TEXTS, _LABELS = parse_type("string"), parse_type("list(string)"), parse_type("map(string, string)")
 _KIND = StructType("kubernetes.GroupVersionKind", dict.fromkeys(("group", "version", "kind"), _STRING))
@@ -50,10 +52,10 @@ _AUTHORIZER_TYPES = {
 
 
 def variable_types(
-    *, has_params: bool = False, has_authorizer: bool = True, variables: Mapping[str, Type] | None = None
-) -> dict[str, Type]:
-    """The types of all variables. variables: those of a policy; None for a webhook."""
-    types: dict[str, Type] = dict(_REQUEST_TYPES)
+    *, has_params: bool = False, has_authorizer: bool = True, variables: Mapping[str, CelType] | None = None
+) -> dict[str, CelType]:
+    """The types of all CEL variables. variables: the policy's own variables; None for a webhook."""
+    types: dict[str, CelType] = dict(_REQUEST_TYPES)
     if has_params:
         types["params"] = DYN
     if has_authorizer:
@@ -65,19 +67,21 @@ def variable_types(
 
 def compile_for(
     text: str,
-    types: Mapping[str, Type],
+    types: Mapping[str, CelType],
     *wanted: str,
     structs: Callable[[str], StructType | None] = lambda name: None,
 ) -> Program:
-    """Compiles an expression. wanted: the allowed types of its value; none: all. Raises ValueError with Kubernetes' text."""
+    """Compiles an expression. wanted: the allowed result types; all by default. Raises ValueError with Kubernetes'
+    message.
+    """
     try:
-        program = compile_expression(text, types, structs)
+        compiled = compile_expression(text, types, structs)
     except CompileError as error:
         raise ValueError(f"compilation failed: {error}") from None
-    if wanted and str(program.type) not in wanted:
+    if wanted and str(compiled.type) not in wanted:
         allowed = wanted[0] if len(wanted) == 1 else f"one of [{' '.join(wanted)}]"
-        raise ValueError(f"must evaluate to {allowed} but got {program.type}")
-    return program
+        raise ValueError(f"must evaluate to {allowed} but got {compiled.type}")
+    return compiled
 
 
 @lru_cache(maxsize=1024)
@@ -87,7 +91,7 @@ def compile_condition(text: str, has_params: bool = False) -> Program:
 
 
 def find_problem(text: str, has_params: bool = False) -> str:
-    """What is wrong with a condition, or ""."""
+    """The compile error of a match condition, or ""."""
     try:
         compile_condition(text, has_params)
     except ValueError as error:

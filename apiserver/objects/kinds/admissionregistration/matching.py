@@ -1,6 +1,6 @@
-"""Validates which requests a webhook or admission policy applies to: operations, resources, selectors, conditions.
+"""Defaults and validation of the match rules, selectors and match conditions of admission webhooks and policies.
 
-Source: Kubernetes pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
+Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def validate_constraints(match: Object, path: str) -> list[Cause]:
 
 
 def _named_rule(rule: Object, path: str) -> list[Cause]:
-    """A rule that can be limited to some objects, by name."""
+    """Validates a rule that may have resourceNames."""
     causes: list[Cause] = []
     names: set[str] = set()
     for index, name in enumerate(rule.get("resourceNames") or ()):
@@ -81,7 +81,7 @@ def _validate_resources(resources: list[str], path: str) -> Causes:
         yield missing(path)
         return
     wildcards: set[str] = set()
-    plain = ""  # the last one without a subresource
+    plain = ""  # the last resource without a subresource
     for index, text in enumerate(resources):
         resource, slash, subresource = text.partition("/")
         if not text:
@@ -112,7 +112,9 @@ def validate_conditions(conditions: list[Object], path: str, *, has_params: bool
         if is_blank(expression):
             causes.append(missing(f"{where}.expression"))
         else:
-            from apiserver.objects.kinds.admissionregistration.expressions import find_problem  # few servers need it
+            from apiserver.objects.kinds.admissionregistration.expressions import (
+                find_problem,
+            )  # lazy: few servers need it
 
             problem = find_problem(expression, has_params)
             causes += [invalid(f"{where}.expression", expression, problem)] if problem else []

@@ -1,6 +1,6 @@
-"""MutatingAdmissionPolicy (admissionregistration.k8s.io/v1): changes objects by expressions in CEL before they are stored.
+"""MutatingAdmissionPolicy (admissionregistration.k8s.io/v1): mutates objects with CEL expressions during admission.
 
-Source: Kubernetes pkg/apis/admissionregistration/validation.
+Upstream: pkg/apis/admissionregistration/validation.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PATCHES = {"ApplyConfiguration": ("applyConfiguration", "Object"), "JSONPatch": 
 
 def _validate(policy: Object) -> list[Cause]:
     from apiserver.objects.kinds.admissionregistration.policy_expressions import (
-        PolicyExpressions,  # few servers need it
+        PolicyExpressions,  # lazy: few servers need it
     )
 
     spec = policy.get("spec") or {}

@@ -1,4 +1,4 @@
-"""MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): selects the objects to which a mutating policy applies."""
+"""MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): binds a mutating policy to resources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): servers that can change and reject writes."""
+"""MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): registers mutating admission webhooks."""
 
 from __future__ import annotations
 

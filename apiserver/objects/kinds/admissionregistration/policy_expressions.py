@@ -1,6 +1,6 @@
-"""Compiles the expressions of an admission policy, and converts their values to JSON.
+"""Compiles the CEL expressions of an admission policy, and converts their results to JSON.
 
-The expressions can use the variables of the policy. Those of mutations can also create `Object{…}`, `Object.spec{…}` (and so on
+The expressions can use the variables of the policy. Mutations can also create `Object{…}`, `Object.spec{…}` (and so on
 for inner fields) and `JSONPatch{…}`.
 """
 
@@ -17,12 +17,12 @@ from apiserver.objects.meta import Object, invalid
 from apiserver.objects.meta.cel import (
     DYN,
     Budget,
+    CelType,
     CostError,
     Duration,
     Program,
     StructType,
     Timestamp,
-    Type,
     duration_text,
     parse_type,
     timestamp_text,
@@ -49,35 +49,38 @@ def _find_struct(name: str) -> StructType | None:
 
 
 class PolicyExpressions:
-    """variables: the compiled variables by name. problems: causes for the others."""
+    """Compiles the expressions of one policy.
 
-    def __init__(self, spec: Object, known: Mapping[str, Type] | None = None) -> None:
-        """spec: of the policy. known: more precise types of variables such as `object`."""
+    variables: the compiled policy variables by name. problems: the errors of the variables that do not compile.
+    """
+
+    def __init__(self, spec: Object, known: Mapping[str, CelType] | None = None) -> None:
+        """spec: the policy's spec. known: more precise types for variables such as `object`."""
         self.variables: dict[str, Program] = {}
         self.problems: list[Cause] = []
         self._has_params = spec.get("paramKind") is not None
         self._is_mutating = "mutations" in spec
         self._known = known or {}
-        self._types: dict[str, Type] = {}
+        self._types: dict[str, CelType] = {}
         for index, variable in enumerate(spec.get("variables") or ()):
             name, text = variable.get("name", ""), variable.get("expression") or ""
             self._types[name] = DYN
             if not text.strip():
                 continue  # reported by the validation of the policy
             try:
-                program = self.variables[name] = self.compile(text)
-                self._types[name] = program.type
+                compiled = self.variables[name] = self.compile(text)
+                self._types[name] = compiled.type
             except ValueError as error:
                 self.problems.append(invalid(f"spec.variables[{index}].expression", text, str(error)))
 
     def compile(self, text: str, *wanted: str, has_authorizer: bool = True) -> Program:
-        """Compiles an expression. wanted: the allowed types of its value. Raises ValueError with the text of Kubernetes."""
+        """Compiles an expression. wanted: the allowed result types. Raises ValueError with Kubernetes' message."""
         types = variable_types(has_params=self._has_params, has_authorizer=has_authorizer, variables=self._types)
         types |= self._known
         return compile_for(text, types, *wanted, structs=_find_struct if self._is_mutating else lambda name: None)
 
     def check(self, path: str, text: str | None, *wanted: str, has_authorizer: bool = True) -> list[Cause]:
-        """What is wrong with the expression at `path`. A missing expression is valid."""
+        """The compile errors of the expression at `path`. A missing expression is valid."""
         if not (text or "").strip():
             return []
         try:
@@ -90,7 +93,7 @@ class PolicyExpressions:
 def to_json(value: Any, path: str, budget: Budget) -> Any:
     """Converts the value of an expression to JSON. path: the required type name of an `Object…`; "" if any is allowed.
 
-    The conversion uses the budget, because a value can contain the same part many times. Raises ValueError.
+    The conversion uses the budget, because a value can contain the same element many times. Raises ValueError.
     """
     budget.left -= 1 + (len(value) if isinstance(value, str | bytes) else 0)
     if budget.left < 0:
@@ -100,7 +103,7 @@ def to_json(value: Any, path: str, budget: Budget) -> Any:
         raise ValueError(f"type mismatch: {why}")
     if isinstance(value, dict):
         if any(not isinstance(key, str) for key in value):
-            raise ValueError("keys of a map have to be texts")
+            raise ValueError("map keys must be strings")
         is_object, inside = isinstance(value, ObjectValue), path or getattr(value, "type_name", "")
         return {key: to_json(inner, f"{inside}.{key}" if is_object else path, budget) for key, inner in value.items()}
     if isinstance(value, list):

@@ -1,7 +1,8 @@
-"""Checks the expressions of a ValidatingAdmissionPolicy against the types of the objects that it applies to.
+"""Type checking of a ValidatingAdmissionPolicy against the schemas of the resources that it matches.
 
-Problems, such as a misspelt field, become warnings in the status of the policy. They do not disable it.
-Texts: Kubernetes, apiserver/pkg/admission/plugin/policy/validating/typechecking.go.
+Type errors, such as a misspelt field, become warnings in the policy's status. They do not disable the policy.
+
+Upstream: apiserver/pkg/admission/plugin/policy/validating/typechecking.go.
 """
 
 from __future__ import annotations
@@ -10,8 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions
 from apiserver.objects.meta import Object, Type, find_field
-from apiserver.objects.meta.cel import DYN, LIST, MAP, StructType, parse_type
-from apiserver.objects.meta.cel import Type as CelType
+from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, StructType, parse_type
 
 MAX_TYPES = 10
 """How many kinds a policy is checked against."""
@@ -38,7 +38,10 @@ def find_named(policy: Object) -> list[tuple[str, str, str]]:
 
 
 def find_warnings(policy: Object, types: Mapping[str, Type], params: Type | None) -> list[Object]:
-    """The expressionWarnings of the status. types: of the objects, by "group/version, Kind=…". params: type of the parameters."""
+    """The expressionWarnings for the status.
+
+    types: the object types, by "group/version, Kind=…". params: the type of the parameter object.
+    """
     spec = policy.get("spec") or {}
     shown = {"params": DYN if params is None else cel_type(params)} if spec.get("paramKind") else {}
     checked = {
@@ -63,7 +66,7 @@ def _problems(expressions: PolicyExpressions, text: str | None) -> Iterator[str]
 
 
 def cel_type(type_: Type) -> CelType:
-    """The type in CEL for a type of the API."""
+    """Converts an API type to a CEL type."""
     if type_.kind == "struct":
         return StructType(type_.name, None if type_.item is not None else _Fields(type_))
     if type_.kind == "list" and type_.item is not None:
@@ -74,7 +77,7 @@ def cel_type(type_: Type) -> CelType:
 
 
 class _Fields(Mapping[str, CelType]):
-    """The fields of a struct. Their types are created when they are needed, because a type can contain itself."""
+    """The fields of a struct. Their types are created lazily, because a type can be recursive."""
 
     def __init__(self, type_: Type) -> None:
         self._type = type_

@@ -1,6 +1,6 @@
-"""ValidatingAdmissionPolicy (admissionregistration.k8s.io/v1): rejects writes by rules in CEL.
+"""ValidatingAdmissionPolicy (admissionregistration.k8s.io/v1): validates requests with CEL expressions.
 
-Source: Kubernetes pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
+Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from apiserver.objects.kinds.admissionregistration.matching import (
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, conditions, label_name, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, part, slashed, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, nested, slashed, table_of
 from apiserver.objects.meta import Object, invalid, missing
 
 _REASONS = ("Unauthorized", "Forbidden", "Invalid", "RequestEntityTooLarge")
@@ -32,7 +32,7 @@ def _validate(policy: Object) -> list[Cause]:
     spec = policy.get("spec") or {}
     validations, annotations = spec.get("validations") or [], spec.get("auditAnnotations") or []
     from apiserver.objects.kinds.admissionregistration.policy_expressions import (
-        PolicyExpressions,  # few servers need it
+        PolicyExpressions,  # lazy: few servers need it
     )
 
     expressions = PolicyExpressions(spec)
@@ -94,8 +94,10 @@ def policy_table(title: str, field: str, text: str) -> Table:
     kinds = "ParamKind specifies the kind of resources used to parameterize this policy"
     return table_of(
         NAME,
-        column(title, f"spec.{field}", type="integer", show=len, text=text),
-        column("ParamKind", "spec.paramKind", None, show=slashed("apiVersion", "kind", missing=UNSET), text=kinds),
+        column(title, f"spec.{field}", type="integer", show=len, description=text),
+        column(
+            "ParamKind", "spec.paramKind", None, show=slashed("apiVersion", "kind", missing=UNSET), description=kinds
+        ),
         AGE,
     )
 
@@ -113,5 +115,5 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
-    validate_status=lambda policy, old: conditions(part(policy, "status").get("conditions"), "status.conditions"),
+    validate_status=lambda policy, old: conditions(nested(policy, "status").get("conditions"), "status.conditions"),
 )  # fmt: skip

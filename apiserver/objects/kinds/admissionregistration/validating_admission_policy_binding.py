@@ -1,6 +1,6 @@
-"""ValidatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): selects the objects to which a validating policy applies.
+"""ValidatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): binds a validating policy to resources.
 
-Source: Kubernetes pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
+Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.admissionregistration.matching import default_constraints, validate_constraints
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, needs, unique
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, part, selector_text, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, selector_text, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, invalid, missing, not_supported
 
 _ACTIONS = ("Audit", "Deny", "Warn")
@@ -37,7 +37,7 @@ def validate_binding(binding: Object) -> Causes:
 
 
 def _validate(binding: Object) -> Causes:
-    actions, path = part(binding, "spec").get("validationActions") or [], "spec.validationActions"
+    actions, path = nested(binding, "spec").get("validationActions") or [], "spec.validationActions"
     yield from validate_binding(binding)
     if not actions:
         yield missing(path, "at least one validation action is required")

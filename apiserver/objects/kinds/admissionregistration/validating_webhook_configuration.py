@@ -1,6 +1,6 @@
-"""ValidatingWebhookConfiguration (admissionregistration.k8s.io/v1): servers that can reject writes.
+"""ValidatingWebhookConfiguration (admissionregistration.k8s.io/v1): registers validating admission webhooks.
 
-Source: Kubernetes pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
+Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregistration/validation.
 """
 
 from __future__ import annotations
@@ -105,12 +105,12 @@ def validate_client(client: Object, path: str) -> list[Cause]:
 def _validate_service(service: Object, path: str) -> Causes:
     needed = [field for field in ("name", "namespace") if not service.get(field)]
     yield from (missing(f"{path}.{field}", f"service {field} is required") for field in needed)
-    yield from _validate_place(service.get("path") or "/", f"{path}.path")
+    yield from _validate_url_path(service.get("path") or "/", f"{path}.path")
     if service.get("port") is not None:
         yield from service_port(service["port"], f"{path}.port")
 
 
-def _validate_place(place: str, path: str) -> list[Cause]:
+def _validate_url_path(place: str, path: str) -> list[Cause]:
     """Validates the path of a URL."""
     if place == "/":
         return []
@@ -140,7 +140,7 @@ def validate_review_versions(versions: list[str], path: str) -> list[Cause]:
 _WEBHOOKS = "Webhooks indicates the number of webhooks registered in this configuration"
 
 
-TABLE = table_of(NAME, column("Webhooks", "webhooks", type="integer", show=len, text=_WEBHOOKS), AGE)
+TABLE = table_of(NAME, column("Webhooks", "webhooks", type="integer", show=len, description=_WEBHOOKS), AGE)
 
 RESOURCE = declare(
     "admissionregistration.k8s.io/v1 validatingwebhookconfigurations",

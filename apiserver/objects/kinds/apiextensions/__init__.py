@@ -1,1 +1,1 @@
-"""apiextensions.k8s.io/v1: definitions of custom resources."""
+"""apiextensions.k8s.io/v1: CustomResourceDefinitions (CRDs)."""

@@ -1,6 +1,6 @@
-"""Validates the spec of a CustomResourceDefinition.
+"""Validates the spec of a CustomResourceDefinition (CRD).
 
-Source: Kubernetes apiextensions-apiserver pkg/apis/apiextensions/validation.
+Upstream: apiextensions-apiserver pkg/apis/apiextensions/validation.
 """
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ def _validate_versions(versions: list[Object]) -> Causes:
         yield invalid(path, shown, "must contain unique version names")
     if sum(1 for version in versions if version.get("storage")) != 1:
         yield invalid(path, shown, "must have exactly one version marked as storage version")
-    # Kubernetes reports what all versions have in common as a part of the spec.
+    # Kubernetes reports errors in fields that all versions share under the spec itself.
     common = [field for field in _COMMON if all(version.get(field) == versions[0].get(field) for version in versions)]
     shared: list[Cause] = []
     if versions and check_dns1035_label(versions[0].get("name", "")):
@@ -244,7 +244,7 @@ def _validate_column(column: Object, path: str) -> Causes:
     text = column.get("jsonPath", "")
     if not text:
         yield missing(child(path, "JSONPath"))
-    elif not text.startswith("."):  # the rest is not checked: a table has no columns from the first invalid one on
+    elif not text.startswith("."):  # the rest is not checked; a table drops its columns from the first invalid one on
         yield invalid(child(path, "JSONPath"), text, "must be a simple json path starting with .")
 
 
@@ -280,7 +280,7 @@ def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str)
 
 
 def _validate_defaults(schema: Schema, path: str, *, is_whole: bool = False) -> Causes:
-    """Validates each default by its schema. It cannot have unknown fields."""
+    """Validates each default against its schema. A default must not have unknown fields."""
     if schema.has_default:
         yield from _validate_default(schema, child(path, "default"))
     for name, inner in schema.properties.items():

@@ -1,11 +1,11 @@
-"""The status of a CustomResourceDefinition: which of its names are accepted, and whether the kind is served or being deleted.
+"""Computes the status of a CRD: its accepted names and its conditions, such as Established and Terminating.
 
-    accept_names(definition, taken, now)   the new status, given the names that other definitions of the group have
+    accept_names(crd, taken, now)   the new status, given the names that other CRDs of the group have
 
-A name belongs to the first definition that has it (acceptedNames). If some names of a definition are already taken, it gets the
-others, and is not served, unless it was served before.
+A name belongs to the first CRD that has it in acceptedNames. If some names of a CRD conflict, the others are still
+accepted, but the CRD is not served, unless it was served before.
 
-Source: Kubernetes apiextensions-apiserver pkg/controller/{status,establish,apiapproval,nonstructuralschema}.
+Upstream: apiextensions-apiserver pkg/controller/{status,establish,apiapproval,nonstructuralschema}.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ DELETION_DONE = _condition("Terminating", "False", "InstanceDeletionCompleted", 
 _NO_CONFLICTS = _condition("NamesAccepted", "True", "NoConflicts", "no conflicts found")
 
 APPROVAL = "api-approved.kubernetes.io"
-"""Annotation that definitions in the groups of the Kubernetes project must have."""
+"""Annotation that CRDs in the API groups of the Kubernetes project must have."""
 _NEEDED = 'protected groups must have approval annotation "api-approved.kubernetes.io"'
 _LINK = "see https://github.com/kubernetes/enhancements/pull/1111"
 
@@ -56,7 +56,7 @@ def remove_condition(status: Object, type: str) -> None:
 
 
 class Names:
-    """The names that are taken in a group, each with the uid of its definition."""
+    """The names that are taken in an API group, each with the UID of its CRD."""
 
     __slots__ = ("_owners",)
 
@@ -69,7 +69,7 @@ class Names:
                 self._owners.setdefault((among, name), uid)
 
     def is_taken(self, among: str, name: str, uid: str) -> bool:
-        """Whether another definition has the name."""
+        """Whether another CRD has the name."""
         return self._owners.get((among, name), uid) != uid
 
 
@@ -77,11 +77,11 @@ def _listed(names: Any) -> list[str]:
     return names if isinstance(names, list) else [names] if names else []
 
 
-def accept_names(definition: Object, taken: Names, now: str) -> Object:
-    """The new status of the definition. Adds its names to `taken`."""
-    uid = definition["metadata"].get("uid", "")
-    status: Object = deep_copy(definition.get("status") or {})
-    requested, accepted = definition["spec"]["names"], dict(status.get("acceptedNames") or {})
+def accept_names(crd: Object, taken: Names, now: str) -> Object:
+    """Returns the new status of the CRD, and adds its names to `taken`."""
+    uid = crd["metadata"].get("uid", "")
+    status: Object = deep_copy(crd.get("status") or {})
+    requested, accepted = crd["spec"]["names"], dict(status.get("acceptedNames") or {})
     problem: Object | None = None
     for field, reason, among in _SINGLE_NAMES:
         wanted, had = requested.get(field), accepted.get(field)
@@ -109,12 +109,12 @@ def accept_names(definition: Object, taken: Names, now: str) -> Object:
     return status
 
 
-def structural_condition(definition: Object) -> Object | None:
+def structural_condition(crd: Object) -> Object | None:
     """The condition NonStructuralSchema; None if all schemas are structural. This server accepts no others."""
-    from apiserver.objects.meta.structural import check_structural, describe  # most servers have no definitions
+    from apiserver.objects.meta.structural import check_structural, describe  # most servers have no CRDs
 
     causes: list[Cause] = []
-    for index, version in enumerate(definition["spec"].get("versions") or ()):
+    for index, version in enumerate(crd["spec"].get("versions") or ()):
         schema = (version.get("schema") or {}).get("openAPIV3Schema")
         if schema is not None:
             causes += check_structural(schema, f"spec.versions[{index}].schema.openAPIV3Schema")
@@ -123,12 +123,12 @@ def structural_condition(definition: Object) -> Object | None:
     return _condition("NonStructuralSchema", "True", "Violations", describe(causes))
 
 
-def approval_condition(definition: Object) -> Object | None:
+def approval_condition(crd: Object) -> Object | None:
     """The condition KubernetesAPIApprovalPolicyConformant; None for groups that need no approval."""
-    group = f".{definition['spec'].get('group', '')}"
+    group = f".{crd['spec'].get('group', '')}"
     if not group.endswith((".k8s.io", ".kubernetes.io")):
         return None
-    approval = (definition["metadata"].get("annotations") or {}).get(APPROVAL)
+    approval = (crd["metadata"].get("annotations") or {}).get(APPROVAL)
     if not approval:
         status, reason, message = "False", "MissingAnnotation", f"{_NEEDED}, {_LINK}"
     elif approval.startswith("unapproved"):

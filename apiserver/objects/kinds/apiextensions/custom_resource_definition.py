@@ -1,12 +1,12 @@
-"""CustomResourceDefinition (apiextensions.k8s.io/v1): declares a custom kind, which the server then serves.
+"""CustomResourceDefinition, CRD (apiextensions.k8s.io/v1): declares a custom resource for the server to serve.
 
-The server sets the status: names and conditions (crd_status.py), and in storedVersions each version that has ever been the
-storage version. A finalizer delays the deletion until all objects of the kind are deleted.
+The server sets the status: accepted names and conditions (crd_status.py), and storedVersions, which lists each version
+that has ever been the storage version. A finalizer delays the deletion until all custom resources of the CRD are
+deleted.
 
-The modules that check schemas and their expressions are imported only when they are needed, because most servers have no
-definitions.
+The modules that check schemas and CEL rules are imported lazily, because most servers have no CRDs.
 
-Source: Kubernetes apiextensions-apiserver pkg/apis/apiextensions, pkg/registry/customresourcedefinition.
+Upstream: apiextensions-apiserver pkg/apis/apiextensions, pkg/registry/customresourcedefinition.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _PROPS = "apiextensions.v1.JSONSchemaProps"
 
 
 @lru_cache(maxsize=1)
-def _definition_type() -> Type:
+def _crd_type() -> Type:
     """The type in schemas.json, but nested schemas are decoded, too. They are raw JSON in the table."""
     made = copy(find_type(_TYPE_NAME))
     made.decode = _decode
@@ -82,8 +82,8 @@ def _decode_raw(schema: Object, path: str, unknown: list[str]) -> None:
         _decode_raw(schema["not"], child(path, "not"), unknown)
 
 
-def _default(definition: Object) -> None:
-    spec = definition.setdefault("spec", {})
+def _default(crd: Object) -> None:
+    spec = crd.setdefault("spec", {})
     names = spec.get("names") or {}
     kind = names.get("kind", "")
     if kind:
@@ -97,49 +97,49 @@ def _default(definition: Object) -> None:
         del spec["preserveUnknownFields"]
 
 
-def _prepare_create(definition: Object) -> None:
-    definition["status"] = {
+def _prepare_create(crd: Object) -> None:
+    crd["status"] = {
         "conditions": None,
         "acceptedNames": {"plural": "", "kind": ""},
-        "storedVersions": _storage_versions(definition),
+        "storedVersions": _storage_versions(crd),
     }
 
 
-def _prepare_update(definition: Object, old: Object) -> None:
+def _prepare_update(crd: Object, old: Object) -> None:
     status = {"conditions": None, **(old.get("status") or {})}
     stored = list(status.get("storedVersions") or [])
-    status["storedVersions"] = stored + [name for name in _storage_versions(definition) if name not in stored]
-    definition["status"] = status
+    status["storedVersions"] = stored + [name for name in _storage_versions(crd) if name not in stored]
+    crd["status"] = status
 
 
-def _prepare_status_update(definition: Object, old: Object) -> None:
-    replace_status(definition, old)
-    status = definition.get("status") or {}
-    definition["status"] = {**status, "storedVersions": status.get("storedVersions") or _storage_versions(definition)}
+def _prepare_status_update(crd: Object, old: Object) -> None:
+    replace_status(crd, old)
+    status = crd.get("status") or {}
+    crd["status"] = {**status, "storedVersions": status.get("storedVersions") or _storage_versions(crd)}
 
 
-def _prepare_delete(definition: Object, now: str) -> None:
-    finalizers = definition["metadata"].setdefault("finalizers", [])
+def _prepare_delete(crd: Object, now: str) -> None:
+    finalizers = crd["metadata"].setdefault("finalizers", [])
     if FINALIZER not in finalizers:
         finalizers.append(FINALIZER)
-    set_condition(definition.setdefault("status", {}), DELETION_PENDING, now)
+    set_condition(crd.setdefault("status", {}), DELETION_PENDING, now)
 
 
-def _storage_versions(definition: Object) -> list[str]:
-    return [version.get("name", "") for version in definition["spec"].get("versions") or () if version.get("storage")]
+def _storage_versions(crd: Object) -> list[str]:
+    return [version.get("name", "") for version in crd["spec"].get("versions") or () if version.get("storage")]
 
 
-def _validate(definition: Object) -> list[Cause]:
+def _validate(crd: Object) -> list[Cause]:
     from apiserver.objects.kinds.apiextensions.crd_spec import validate_spec
 
-    causes = validate_metadata(definition["metadata"], _check_name(definition), namespaced=False)
-    causes += validate_spec(definition.get("spec") or {})
-    causes += _validate_approval(definition)
+    causes = validate_metadata(crd["metadata"], _check_name(crd), namespaced=False)
+    causes += validate_spec(crd.get("spec") or {})
+    causes += _validate_approval(crd)
     return causes
 
 
-def _check_name(definition: Object) -> Any:
-    names, group = definition["spec"].get("names") or {}, definition["spec"].get("group", "")
+def _check_name(crd: Object) -> Any:
+    names, group = crd["spec"].get("names") or {}, crd["spec"].get("group", "")
 
     def check(name: str) -> list[str]:
         wrong = check_dns1123_subdomain(name)
@@ -150,25 +150,25 @@ def _check_name(definition: Object) -> Any:
     return check
 
 
-def _validate_change(definition: Object, old: Object) -> Causes:
+def _validate_change(crd: Object, old: Object) -> Causes:
     from apiserver.objects.kinds.apiextensions.crd_spec import (
         validate_names,
         validate_spec,
         validate_spec_update,
     )
 
-    yield from validate_metadata(definition["metadata"], check_path_segment, namespaced=False)
-    yield from validate_metadata_update(definition["metadata"], old["metadata"])
-    spec, before = definition.get("spec") or {}, old.get("spec") or {}
+    yield from validate_metadata(crd["metadata"], check_path_segment, namespaced=False)
+    yield from validate_metadata_update(crd["metadata"], old["metadata"])
+    spec, before = crd.get("spec") or {}, old.get("spec") or {}
     if spec != before:
         wrong = validate_spec(spec)
-        # What was wrong before is accepted: another version of the server may have had other rules.
+        # Existing errors are accepted (ratcheting): another server version may have had other rules.
         before_wrong = validate_spec(before) if wrong else []
         yield from (cause for cause in wrong if cause not in before_wrong)
         yield from validate_spec_update(spec, before, is_established=is_condition_true(old, "Established"))
-    if _approval(definition) != _approval(old):
-        yield from _validate_approval(definition)
-    status = definition.get("status") or {}
+    if _approval(crd) != _approval(old):
+        yield from _validate_approval(crd)
+    status = crd.get("status") or {}
     yield from validate_names(status.get("acceptedNames") or {}, "status.acceptedNames")
     if spec != before or status == old.get("status"):  # a write to /status may store any versions
         yield from _validate_stored_versions(spec, status)
@@ -194,21 +194,21 @@ def _validate_stored_versions(spec: Object, status: Object) -> Causes:
             yield invalid(where, stored, f"must have the storage version {version['name']}")
 
 
-def _validate_approval(definition: Object) -> list[Cause]:
-    condition, where = approval_condition(definition), at("metadata.annotations", APPROVAL)
+def _validate_approval(crd: Object) -> list[Cause]:
+    condition, where = approval_condition(crd), at("metadata.annotations", APPROVAL)
     if condition is not None and condition["reason"] == "MissingAnnotation":
         return [missing(where, condition["message"])]
     if condition is not None and condition["reason"] == "InvalidAnnotation":
-        return [invalid(where, _approval(definition), condition["message"])]
+        return [invalid(where, _approval(crd), condition["message"])]
     return []
 
 
-def _approval(definition: Object) -> str | None:
-    annotations: dict[str, str] = definition["metadata"].get("annotations") or {}
+def _approval(crd: Object) -> str | None:
+    annotations: dict[str, str] = crd["metadata"].get("annotations") or {}
     return annotations.get(APPROVAL)
 
 
-def _warn(definition: Object, old: Object | None) -> list[str]:
+def _warn(crd: Object, old: Object | None) -> list[str]:
     """Warnings for unknown formats in the schemas."""
     from apiserver.objects.meta.structural import is_known_format
 
@@ -228,7 +228,7 @@ def _warn(definition: Object, old: Object | None) -> list[str]:
                 elif key not in ("default", "enum", "example"):
                     walk(inner)
 
-    for version in (definition.get("spec") or {}).get("versions") or ():
+    for version in (crd.get("spec") or {}).get("versions") or ():
         walk((version.get("schema") or {}).get("openAPIV3Schema"))
     return [f'unrecognized format "{name}"' for name in found]
 
@@ -237,19 +237,19 @@ _declared = declare(
     "apiextensions.k8s.io/v1 customresourcedefinitions",
     table=table_of(
         NAME,
-        column("Group", "spec.group", text="API group"),
-        column("Scope", "spec.scope", text="Cluster/Namespaced"),
+        column("Group", "spec.group", description="API group"),
+        column("Scope", "spec.scope", description="Cluster/Namespaced"),
         column(
             "Versions",
             "spec.versions",
             (),
             show=lambda found: ",".join(sorted(each.get("name", "") for each in found)),
-            text="Served versions",
+            description="Served versions",
         ),
         CREATED_AT,
     ),
     storage_name="apiextensions.k8s.io/customresourcedefinitions",
-    own_type=_definition_type,
+    own_type=_crd_type,
     tracks_generation=True,
     unconditional_update=False,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},

@@ -1,1 +1,1 @@
-"""apiregistration.k8s.io/v1: group versions that other servers serve."""
+"""apiregistration.k8s.io/v1: APIServices, which configure the aggregation layer."""

@@ -1,6 +1,6 @@
 """APIService (apiregistration.k8s.io/v1): names the server that serves a group version.
 
-Source: Kubernetes kube-aggregator pkg/apis/apiregistration, pkg/registry/apiservice.
+Upstream: kube-aggregator pkg/apis/apiregistration, pkg/registry/apiservice.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def _prepare_status_update(service: Object, old: Object) -> None:
 
 
 def _stamp(service: Object, old: Object | None, now: str) -> None:
-    """Sets the missing times of conditions, in a copy: the status may be shared with the old object."""
+    """Sets missing condition timestamps. Works on a copy, because the status may be shared with the old object."""
     status = service.get("status") or {}
     conditions = status.get("conditions") or ()
     if any("lastTransitionTime" not in condition for condition in conditions):
@@ -92,8 +92,10 @@ RESOURCE = declare(
     storage_name="apiregistration.k8s.io/apiservices",
     table=table_of(
         NAME,
-        column("Service", "spec.service", None, show=slashed("namespace", "name", missing="Local"), text=_SERVICE),
-        column("Available", _availability, text="Whether this service is available."),
+        column(
+            "Service", "spec.service", None, show=slashed("namespace", "name", missing="Local"), description=_SERVICE
+        ),
+        column("Available", _availability, description="Whether this service is available."),
         AGE,
     ),
     check_name=check_path_segment,

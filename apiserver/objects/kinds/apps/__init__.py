@@ -1,1 +1,1 @@
-"""apps/v1: workloads whose pods run until they are deleted."""
+"""apps/v1: Deployment, ReplicaSet, StatefulSet, DaemonSet and ControllerRevision."""

@@ -32,7 +32,7 @@ RESOURCE = declare(
     "apps/v1 controllerrevisions",
     table=table_of(
         NAME,
-        column("Controller", _controller, text="Controller of the object"),
+        column("Controller", _controller, description="Controller of the object"),
         column("Revision", "revision", 0),
         AGE,
     ),

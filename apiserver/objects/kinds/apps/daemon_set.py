@@ -1,6 +1,6 @@
-"""DaemonSet (apps/v1): runs a pod on each node, or on each that matches.
+"""DaemonSet (apps/v1): runs a pod on each node, or on each matching node.
 
-Source: Kubernetes pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/daemonset.
+Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/daemonset.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from apiserver.objects.kinds.fields import (
     not_negative,
     percent_value,
 )
-from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_lasting_template
+from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.strategy import keep_status, replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, labels_text, table_of, workload_columns
@@ -22,7 +22,7 @@ from apiserver.objects.kinds.workloads import ON_DELETE, ROLLING_UPDATE, labels_
 from apiserver.objects.meta import EVERYTHING, NOTHING, Object, invalid, missing, not_supported
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
-"""Annotation that counts the changes of the template. It replaces a field of old API versions."""
+"""Annotation with the template generation. It replaces a field of old API versions."""
 _EMPTY_STATUS = {"currentNumberScheduled": 0, "numberMisscheduled": 0, "desiredNumberScheduled": 0, "numberReady": 0}
 
 
@@ -63,7 +63,7 @@ def _validate(daemon_set: Object) -> list[Cause]:
         causes += labels_match(selector, template)
     if selector == EVERYTHING:
         causes.append(invalid("spec.selector", given, "empty selector is invalid for daemonset"))
-    causes += validate_lasting_template(template, "DaemonSet")
+    causes += validate_long_running_template(template, "DaemonSet")
     causes += not_negative(spec.get("minReadySeconds"), "spec.minReadySeconds")
     causes += _validate_strategy(spec.get("updateStrategy") or {})
     return causes + not_negative(spec.get("revisionHistoryLimit"), "spec.revisionHistoryLimit")

@@ -1,6 +1,6 @@
-"""Deployment (apps/v1): runs identical pods, and replaces them step by step when their template changes.
+"""Deployment (apps/v1): runs identical pods, and rolls out changes of their template.
 
-Source: Kubernetes pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/deployment.
+Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/deployment.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def _prepare_status_update(deployment: Object, old: Object) -> None:
 
 
 def _generation_changed(deployment: Object, old: Object) -> bool:
-    """Annotations also count, because one of them has the cause of a rollout."""
+    """Annotations also count, because one of them holds the change cause of a rollout."""
     return spec_changed(deployment, old) or deployment["metadata"].get("annotations") != old["metadata"].get(
         "annotations"
     )

@@ -1,6 +1,6 @@
 """ReplicaSet (apps/v1): keeps a number of identical pods running.
 
-Source: Kubernetes pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/replicaset.
+Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/replicaset.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import never_change, none_negative
 from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
-from apiserver.objects.kinds.strategy import first_status, replace_status_with
+from apiserver.objects.kinds.strategy import initial_status, replace_status_with
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, workload_columns
 from apiserver.objects.kinds.workloads import selected_template, status_counts, warn_of_template
 from apiserver.objects.meta import Object
@@ -31,7 +31,7 @@ def _validate(replica_set: Object) -> list[Cause]:
 
 
 _EMPTY_STATUS = {"replicas": 0}
-prepare_create = first_status(_EMPTY_STATUS)
+prepare_create = initial_status(_EMPTY_STATUS)
 prepare_status_update = replace_status_with(_EMPTY_STATUS)
 validate_status = status_counts(
     "replicas",

@@ -1,6 +1,6 @@
-"""StatefulSet (apps/v1): pods that keep their names and volumes, and are started and stopped in order.
+"""StatefulSet (apps/v1): pods with stable names and volumes, which are started and stopped in order.
 
-Source: Kubernetes pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/statefulset.
+Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/apps/statefulset.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from apiserver.objects.kinds.core.persistent_volume_claim import default_claim, 
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
+    as_go_struct,
     at_most_100_percent,
-    in_go,
     int_or_percent,
     none_negative,
     not_negative,
@@ -20,8 +20,8 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, is_spec_new
 from apiserver.objects.kinds.resource import ScalePaths
-from apiserver.objects.kinds.strategy import first_status, replace_status_with, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, part, table_of
+from apiserver.objects.kinds.strategy import initial_status, replace_status_with, set_missing
+from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, nested, table_of
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
     ROLLING_UPDATE,
@@ -79,10 +79,10 @@ def _validate(stateful_set: Object) -> Causes:
 
 
 def _pod_template(spec: Object) -> Object:
-    """The template as it is validated: with the volumes of the claims, and without the names that the controller replaces."""
+    """The template as it is validated: with the volumes of volumeClaimTemplates, and without hostname and subdomain."""
     template = spec.get("template") or {}
-    names = dict.fromkeys(part(claim, "metadata").get("name", "") for claim in spec.get("volumeClaimTemplates") or ())
-    pod = {field: value for field, value in part(template, "spec").items() if field not in ("hostname", "subdomain")}
+    names = dict.fromkeys(nested(claim, "metadata").get("name", "") for claim in spec.get("volumeClaimTemplates") or ())
+    pod = {field: value for field, value in nested(template, "spec").items() if field not in ("hostname", "subdomain")}
     if names:
         volumes = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in names]
         pod["volumes"] = volumes + [each for each in pod.get("volumes") or () if each.get("name", "") not in names]
@@ -97,7 +97,7 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
         why = "only allowed for updateStrategy 'RollingUpdate'"
         return [] if rolling is None else [invalid(f"{path}.rollingUpdate", rolling, why)]
     if kind != ROLLING_UPDATE:
-        limits = None if rolling is None else in_go(rolling, partition=0, maxUnavailable=None)
+        limits = None if rolling is None else as_go_struct(rolling, partition=0, maxUnavailable=None)
         return [invalid(path, {"Type": kind, "RollingUpdate": limits}, "must be 'RollingUpdate' or 'OnDelete'")]
     path, rolling = f"{path}.rollingUpdate", rolling or {}
     causes = not_negative(rolling.get("partition"), f"{path}.partition")
@@ -150,7 +150,7 @@ RESOURCE = declare(
     tracks_generation=True,
     scale=ScalePaths(),
     defaults=_default,
-    prepare_create=first_status(_EMPTY_STATUS),
+    prepare_create=initial_status(_EMPTY_STATUS),
     prepare_status_update=replace_status_with(_EMPTY_STATUS),
     validate=_validate,
     validate_update=_validate_update,

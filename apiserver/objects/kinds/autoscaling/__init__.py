@@ -1,1 +1,1 @@
-"""autoscaling/v1 and v2: automatic scaling of workloads."""
+"""autoscaling/v1 and v2: HorizontalPodAutoscaler (HPA)."""

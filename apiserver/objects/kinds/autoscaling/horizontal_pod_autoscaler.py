@@ -1,6 +1,6 @@
-"""HorizontalPodAutoscaler (autoscaling/v2): changes the number of pods of a workload so that metrics reach their targets.
+"""HorizontalPodAutoscaler, HPA (autoscaling/v2): scales a workload so that metrics reach their targets.
 
-Source: Kubernetes pkg/apis/autoscaling/v2/defaults.go, pkg/apis/autoscaling/validation, pkg/registry/autoscaling.
+Upstream: pkg/apis/autoscaling/v2/defaults.go, pkg/apis/autoscaling/validation, pkg/registry/autoscaling.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import POSITIVE, each, needs
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.kinds.strategy import first_status
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, UNSET, column, part, shortened, slashed, table_of
+from apiserver.objects.kinds.strategy import initial_status
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, UNSET, column, nested, shortened, slashed, table_of
 from apiserver.objects.kinds.workloads import status_counts
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported, parse_quantity
 
@@ -31,8 +31,8 @@ _MAX_WINDOW_S = 3600
 _SHOWN_METRICS = 2
 
 
-def _default(autoscaler: Object) -> None:
-    spec = autoscaler.setdefault("spec", {})
+def _default(hpa: Object) -> None:
+    spec = hpa.setdefault("spec", {})
     spec.setdefault("scaleTargetRef", {})
     spec.setdefault("minReplicas", 1)
     if not spec.get("metrics"):
@@ -44,7 +44,7 @@ def _default(autoscaler: Object) -> None:
         up.setdefault("stabilizationWindowSeconds", 0)
         _default_rules(up, ("Pods", 4, 15), ("Percent", 100, 15))
         _default_rules(behavior.setdefault("scaleDown", {}), ("Percent", 100, 15))
-    status = autoscaler.setdefault("status", {})
+    status = hpa.setdefault("status", {})
     status.setdefault("desiredReplicas", 0)
     status.setdefault("currentMetrics", None)
 
@@ -57,8 +57,8 @@ def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
         ]
 
 
-def _validate(autoscaler: Object) -> Causes:
-    spec = autoscaler.get("spec") or {}
+def _validate(hpa: Object) -> Causes:
+    spec = hpa.get("spec") or {}
     least, most = spec.get("minReplicas"), spec.get("maxReplicas", 0)
     if least is not None and least < 0:
         yield invalid("spec.minReplicas", least, "must be greater than or equal to 0")
@@ -80,7 +80,7 @@ def _validate(autoscaler: Object) -> Causes:
 
 
 def _validate_reference(reference: Object, path: str, *, needs_group: bool = False) -> Causes:
-    """needs_group: whether the object cannot be of the core group."""
+    """needs_group: whether the core group is rejected."""
     yield from needs(reference.get("kind", ""), f"{path}.kind", check_path_segment)
     yield from needs(reference.get("name", ""), f"{path}.name", check_path_segment)
     version = reference.get("apiVersion", "")
@@ -174,11 +174,11 @@ def _validate_rules(rules: Object, path: str) -> Causes:
             yield invalid(f"{where}.periodSeconds", period, f"must be less than or equal to {_MAX_PERIOD_S}")
 
 
-def _metrics_text(autoscaler: Object) -> str:
-    observed = part(autoscaler, "status").get("currentMetrics") or []
+def _metrics_text(hpa: Object) -> str:
+    observed = nested(hpa, "status").get("currentMetrics") or []
     metrics = [
         _metric_text(metric, observed[index] if index < len(observed) else {})
-        for index, metric in enumerate(part(autoscaler, "spec").get("metrics") or ())
+        for index, metric in enumerate(nested(hpa, "spec").get("metrics") or ())
     ]
     return shortened(metrics, NONE, _SHOWN_METRICS, ", ")
 
@@ -188,8 +188,8 @@ def _metric_text(metric: Object, observed: Object) -> str:
     field = _METRICS.get(metric.get("type", ""))
     if field is None:
         return "<unknown type>"
-    wanted, seen = part(metric, field), part(part(observed, field), "current")
-    target = part(wanted, "target")
+    wanted, seen = nested(metric, field), nested(nested(observed, field), "current")
+    target = nested(wanted, "target")
     average = target.get("averageValue")
     if field in _OF_RESOURCES:
         name = wanted.get("name", "")
@@ -221,7 +221,7 @@ RESOURCE = declare(
         AGE,
     ),
     defaults=_default,
-    prepare_create=first_status({"desiredReplicas": 0, "currentMetrics": None}),
+    prepare_create=initial_status({"desiredReplicas": 0, "currentMetrics": None}),
     validate=_validate,
     validate_status=status_counts("currentReplicas", "desiredReplicas"),
 )

@@ -1,9 +1,9 @@
-"""HorizontalPodAutoscaler (autoscaling/v1): a view of autoscaling/v2 with fields for only one metric, the usage of cpu.
+"""HorizontalPodAutoscaler (autoscaling/v1): a view of autoscaling/v2 whose only metric field is CPU utilization.
 
 The other metrics, all current metrics, the conditions and the behavior are in annotations, in the same form as in Kubernetes. So
 nothing is lost if a client reads v1 and writes it back.
 
-Source: Kubernetes pkg/apis/autoscaling/v1/conversion.go.
+Upstream: pkg/apis/autoscaling/v1/conversion.go.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import orjson
 
 from apiserver.objects.kinds.autoscaling.horizontal_pod_autoscaler import RESOURCE as V2
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.resource import Hub
+from apiserver.objects.kinds.resource import HubConversion
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import DecodeError, Object, decode_typed
 
@@ -30,8 +30,8 @@ _RULE_FIELDS = {"stabilizationWindowSeconds": None, "selectPolicy": None, "polic
 _BEHAVIOR_FIELDS = {"scaleUp": _RULE_FIELDS, "scaleDown": _RULE_FIELDS}
 
 
-def _from_v2(autoscaler: Object) -> Object:
-    spec, status = autoscaler.get("spec") or {}, autoscaler.get("status") or {}
+def _from_v2(hpa: Object) -> Object:
+    spec, status = hpa.get("spec") or {}, hpa.get("status") or {}
     metrics, current = spec.pop("metrics", None) or [], status.get("currentMetrics") or []
     behavior = spec.pop("behavior", None)
     cpu = next((metric for metric in metrics if _is_cpu(metric, "target")), None)
@@ -52,14 +52,14 @@ def _from_v2(autoscaler: Object) -> Object:
     }
     texts = {key: orjson.dumps(value).decode() for key, value in annotations.items() if value}
     if texts:
-        autoscaler["metadata"]["annotations"] = {**(autoscaler["metadata"].get("annotations") or {}), **texts}
-    return {**autoscaler, "apiVersion": "autoscaling/v1", "spec": spec, "status": v1_status}
+        hpa["metadata"]["annotations"] = {**(hpa["metadata"].get("annotations") or {}), **texts}
+    return {**hpa, "apiVersion": "autoscaling/v1", "spec": spec, "status": v1_status}
 
 
-def _to_v2(autoscaler: Object) -> Object:
+def _to_v2(hpa: Object) -> Object:
     """Drops invalid annotations. Clients should not write them."""
-    spec, status = autoscaler.get("spec") or {}, autoscaler.get("status") or {}
-    annotations = autoscaler["metadata"].get("annotations") or {}
+    spec, status = hpa.get("spec") or {}, hpa.get("status") or {}
+    annotations = hpa["metadata"].get("annotations") or {}
     others = [_new_metric(metric, "target") for metric in _read_list(annotations.pop(_METRICS, None))]
     metrics = _checked("Spec", "metrics", others) or []
     cpu = spec.pop("targetCPUUtilizationPercentage", None)
@@ -87,18 +87,18 @@ def _to_v2(autoscaler: Object) -> Object:
     if behavior is not None:
         spec["behavior"] = behavior
     if not annotations:
-        autoscaler["metadata"].pop("annotations", None)
-    converted = {**autoscaler, "apiVersion": "autoscaling/v2", "spec": spec}
+        hpa["metadata"].pop("annotations", None)
+    converted = {**hpa, "apiVersion": "autoscaling/v2", "spec": spec}
     if status:
         converted["status"] = status
     return converted
 
 
-def _checked(part: str, field: str, value: Any) -> Any:
-    """The value of a field of the spec or status in v2, in canonical form; None if a part of it has a wrong type."""
+def _checked(section: str, field: str, value: Any) -> Any:
+    """The canonical value of a v2 spec or status field; None if anything in it has a wrong type."""
     holder = {field: value}
     try:
-        decode_typed(holder, find_type(f"autoscaling.v2.HorizontalPodAutoscaler{part}"))
+        decode_typed(holder, find_type(f"autoscaling.v2.HorizontalPodAutoscaler{section}"))
     except DecodeError:
         return None
     return holder.get(field)
@@ -201,7 +201,7 @@ def _capitalized(name: str) -> str:
 
 
 def _to_internal(value: Any, fields: Object | None) -> Any:
-    """fields: of the value, each with the fields inside it; None: the value has none."""
+    """fields: the value's fields, each with its nested fields; None for a value without fields."""
     if isinstance(value, list):
         return [_to_internal(each, fields) for each in value]
     if fields is None or not isinstance(value, dict):
@@ -218,4 +218,4 @@ def _from_internal(value: Any, fields: Object | None) -> Any:
     return {name: _from_internal(inner, fields[name]) for name, inner in given.items() if inner is not None}
 
 
-RESOURCE = declare("autoscaling/v1 horizontalpodautoscalers", hub=Hub(V2, _to_v2, _from_v2))
+RESOURCE = declare("autoscaling/v1 horizontalpodautoscalers", hub=HubConversion(V2, _to_v2, _from_v2))

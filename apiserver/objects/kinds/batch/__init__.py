@@ -1,1 +1,1 @@
-"""batch/v1: workloads whose pods run until they have finished."""
+"""batch/v1: Job and CronJob, whose pods run to completion."""

@@ -1,6 +1,6 @@
-"""CronJob (batch/v1): creates a job at each time of a schedule.
+"""CronJob (batch/v1): creates Jobs on a cron schedule.
 
-Source: Kubernetes pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry/batch/cronjob.
+Upstream: pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry/batch/cronjob.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, none_negative, not_negative
 from apiserver.objects.kinds.strategy import empty_status, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, part, table_of, workload_columns
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.meta import Column, CronError, Object, age, invalid, missing, parse_schedule
 
 _MAX_NAME = 52  # the names of its jobs are eleven characters longer
@@ -84,7 +84,7 @@ def _validate_time_zone(zone: str, path: str) -> list[Cause]:
 
 
 def _last_schedule(cron_job: Object, now: float) -> str:
-    last = part(cron_job, "status").get("lastScheduleTime")
+    last = nested(cron_job, "status").get("lastScheduleTime")
     return age(last, now) if last else NONE
 
 

@@ -3,7 +3,7 @@
 A job finds its pods by its uid: the server adds it to the selector and to the labels of the template when the job is created,
 unless `manualSelector` is set.
 
-Source: Kubernetes pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry/batch/job.
+Upstream: pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry/batch/job.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from apiserver.objects.kinds.batch.job_spec import INDEXED, default_job_spec, va
 from apiserver.objects.kinds.batch.job_status import validate_job_status
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
-from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.strategy import replace_status
-from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, part, table_of, workload_columns
+from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.kinds.workloads import labels_match
 from apiserver.objects.meta import (
     NOTHING,
@@ -108,13 +108,13 @@ _OF_QUEUES = ("nodeSelector", "tolerations", "schedulingGates")
 
 
 def _validate_update(job: Object, old: Object) -> Causes:
-    """The pods of a job cannot change, except for how many run at once, and whether the job is suspended."""
+    """The pod template of a Job is immutable. Parallelism and suspension can change."""
     spec, before = job["spec"], old["spec"]
     yield from _validate_completions(spec, before)
     yield from unchanged(spec.get("selector"), "spec.selector", before.get("selector"))
-    template, known = part(spec, "template"), part(before, "template")
-    if _waits(old):
-        if _fixed(part(template, "spec")) != _fixed(part(known, "spec")):
+    template, known = nested(spec, "template"), nested(before, "template")
+    if _is_suspended_without_pods(old):
+        if _immutable_fields(nested(template, "spec")) != _immutable_fields(nested(known, "spec")):
             yield invalid("spec.template.spec", template.get("spec"), "field is immutable")
     elif template != known:
         yield invalid("spec.template", spec.get("template"), "field is immutable")
@@ -134,17 +134,17 @@ def _validate_completions(spec: Object, before: Object) -> list[Cause]:
     return []
 
 
-def _waits(job: Object) -> bool:
-    """Whether the job is suspended and has no pods, so that queueing systems may change where the next ones run."""
+def _is_suspended_without_pods(job: Object) -> bool:
+    """Whether the Job is suspended and has no pods, so that queueing systems may change its scheduling directives."""
     status = job.get("status") or {}
     is_stopped = status.get("startTime") is None or is_condition_true(job, "Suspended")
     return bool(job["spec"].get("suspend")) and is_stopped and not status.get("active")
 
 
-def _fixed(spec: Object) -> Object:
-    """What cannot change in the pods of a job that waits: all but the fields for the scheduler, and containers' resources."""
+def _immutable_fields(spec: Object) -> Object:
+    """The immutable pod fields of a suspended Job: all but the scheduling directives and container resources."""
     fixed = {name: value for name, value in spec.items() if name not in _OF_QUEUES}
-    fixed["affinity"] = {name: value for name, value in part(spec, "affinity").items() if name != "nodeAffinity"}
+    fixed["affinity"] = {name: value for name, value in nested(spec, "affinity").items() if name != "nodeAffinity"}
     for field in ("containers", "initContainers"):
         fixed[field] = [{**container, "resources": None} for container in spec.get(field) or ()]
     return fixed
@@ -168,7 +168,7 @@ def _status_word(job: Object) -> str:
 
 def _completions(job: Object) -> str:
     """A job without completions needs one successful pod of all that run in parallel."""
-    spec, succeeded = part(job, "spec"), part(job, "status").get("succeeded", 0)
+    spec, succeeded = nested(job, "spec"), nested(job, "status").get("succeeded", 0)
     parallelism = spec.get("parallelism", 0)
     if "completions" in spec:
         return f"{succeeded}/{spec['completions']}"
@@ -179,7 +179,7 @@ RESOURCE = declare(
     "batch/v1 jobs",
     table=table_of(
         NAME,
-        column("Status", _status_word, text="Status of the job."),
+        column("Status", _status_word, description="Status of the job."),
         column("Completions", _completions),
         Cell(Column("Duration", description="Time required to complete the job."), _duration),
         AGE,
@@ -189,7 +189,7 @@ RESOURCE = declare(
     orphans_dependents=True,
     delete_warning="child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove "
     "them or set propagationPolicy=Orphan to suppress this warning",
-    field_labels={"status.successful": read_text("status", "succeeded", default="0")},
+    field_labels={"status.successful": field_reader("status", "succeeded", default="0")},
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_status_update=_prepare_status,

@@ -1,4 +1,4 @@
-"""Defaults, rules and warnings for the spec of a job, which a CronJob has as a template."""
+"""Defaults, validation and warnings for a JobSpec, which both Job and CronJob contain."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
+    as_go_struct,
     choice,
     domain_path,
-    in_go,
     label_name,
     none_negative,
     not_negative,
@@ -35,7 +35,7 @@ INDEXED, NON_INDEXED = "Indexed", "NonIndexed"
 
 _COUNTS = ("parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "ttlSecondsAfterFinished")
 _MANY, _FEW = 100_000, 10_000
-"""Limits of the indexes of a job."""
+"""Limits for indexed Jobs."""
 _MAX_SUCCEEDED_INDEXES_BYTES = 64 * 1024
 _MAX_MANAGER_BYTES = 63
 _ACTIONS = enum("v1.PodFailurePolicyAction")
@@ -99,7 +99,7 @@ def _validate_indexes(spec: Object, path: str) -> Causes:
 
 
 def _validate_many_indexes(spec: Object, path: str) -> Causes:
-    """The status lists failed indexes, so a job with very many of them may have only few at a time."""
+    """The status lists failed indexes, so a Job with very many indexes has tighter limits."""
     why = (
         f"must be less than or equal to {_FEW} when completions are above {_MANY} and used with backoff limit per index"
     )
@@ -161,7 +161,7 @@ def _validate_exit_codes(codes: Object, path: str, names: Collection[str]) -> Ca
 def _validate_success_policy(spec: Object, path: str) -> list[Cause]:
     if spec.get("completionMode") != INDEXED:
         given = spec["successPolicy"].get("rules")
-        rules = given and [in_go(rule, succeededIndexes=None, succeededCount=None) for rule in given]
+        rules = given and [as_go_struct(rule, succeededIndexes=None, succeededCount=None) for rule in given]
         return [invalid(path, {"Rules": rules}, "requires indexed completion mode")]
     rules, total = spec["successPolicy"].get("rules") or [], spec.get("completions", 0)
     if not rules:
@@ -189,7 +189,7 @@ def _validate_success_policy(spec: Object, path: str) -> list[Cause]:
 
 
 def parse_indexes(path: str, text: str, completions: int) -> tuple[list[range], list[Cause]]:
-    """The completion indexes in a text such as "1,3-5", and what is wrong with it."""
+    """Parses completion indexes such as "1,3-5". Returns their ranges and the validation errors."""
     last, found = -1, []
     try:
         for part in text.split(",") if text else ():

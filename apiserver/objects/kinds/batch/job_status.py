@@ -1,9 +1,9 @@
-"""Rules for the status of a Job, whose controller can be one of another program (`spec.managedBy`).
+"""Validates the status of a Job, which an external controller may write (`spec.managedBy`).
 
-Most rules count only if the write changes one of the fields or conditions that they are about: a status that was valid may break
-them when the user changes the spec, and its controller needs other writes to mend it.
+Most rules apply only if the write changes one of the fields or conditions that they concern. A valid status can become
+invalid when the user changes the spec, and the controller must still be able to fix it.
 
-Source: Kubernetes pkg/apis/batch/validation (validateJobStatus, ValidateJobStatusUpdate) and pkg/registry/batch/job.
+Upstream: pkg/apis/batch/validation (validateJobStatus, ValidateJobStatusUpdate), pkg/registry/batch/job.
 """
 
 from __future__ import annotations
@@ -12,22 +12,22 @@ from collections.abc import Iterator
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.batch.job_spec import INDEXED, parse_indexes
-from apiserver.objects.kinds.fields import in_go, none_negative
+from apiserver.objects.kinds.fields import as_go_struct, none_negative
 from apiserver.objects.meta import Object, duplicate, invalid, invalid_without_value, is_condition_true, missing
 
 _CONDITIONS = "status.conditions"
 _TYPES = "Complete", "Failed", "FailureTarget", "SuccessCriteriaMet"
 _STEPS = ("Failed", "FailureTarget", "failedIndexes"), ("Complete", "SuccessCriteriaMet", "SuccessCriteriaMet")
-"""(a condition, the one that has to come first, what else makes a write responsible for both)"""
+"""(a condition, the condition that must precede it, other changes that trigger this check)"""
 _FIELDS = {
     "active": 0, "ready": None, "terminating": None, "startTime": None, "completionTime": None, "completedIndexes": "",
     "failedIndexes": None, "uncountedTerminatedPods": None,
 }  # fmt: skip
-"""Fields of the status, with the values that stand for missing ones."""
+"""Status fields and their zero values."""
 
 
-class _Write:
-    """What a write makes of a status. conditions: the types of those that are true, and "finished" for Complete and Failed."""
+class _StatusUpdate:
+    """A status update. conditions: the types of the true conditions, plus "finished" for Complete and Failed."""
 
     def __init__(self, job: Object, old: Object) -> None:
         self.spec = job["spec"]
@@ -39,7 +39,7 @@ class _Write:
         self._changed = fields | (self.conditions ^ self.known)
 
     def changes(self, *names: str) -> bool:
-        """Whether it changes one of these fields or conditions."""
+        """Whether the update changes one of these fields or conditions."""
         return not self._changed.isdisjoint(names)
 
 
@@ -49,11 +49,11 @@ def _conditions(job: Object) -> set[str]:
 
 
 def validate_job_status(job: Object, old: Object) -> list[Cause]:
-    write = _Write(job, old)
+    write = _StatusUpdate(job, old)
     return [cause for rule in _RULES for cause in rule(write)]
 
 
-def _validate_values(write: _Write) -> Iterator[Cause]:
+def _validate_values(write: _StatusUpdate) -> Iterator[Cause]:
     yield from none_negative(write.status, "status", "active", "succeeded", "failed", "ready", "terminating")
     seen = set()
     for field in ("succeeded", "failed"):
@@ -66,8 +66,8 @@ def _validate_values(write: _Write) -> Iterator[Cause]:
             seen.add(uid)
 
 
-def _validate_ends(write: _Write) -> Iterator[Cause]:
-    """Conditions and times that belong together."""
+def _validate_terminal_state(write: _StatusUpdate) -> Iterator[Cause]:
+    """Validates that the terminal conditions and timestamps are consistent."""
     conditions, started, ended = write.conditions, write.status.get("startTime"), write.status.get("completionTime")
     is_complete = "Complete" in conditions
     for other, text in (("Failed", "Failed=true"), ("FailureTarget", "FailureTarget=true")):
@@ -89,7 +89,7 @@ def _validate_ends(write: _Write) -> Iterator[Cause]:
             )
 
 
-def _validate_finished(write: _Write) -> Iterator[Cause]:
+def _validate_finished(write: _StatusUpdate) -> Iterator[Cause]:
     """A finished job has started, and has no pods."""
     status = write.status
     if "finished" not in write.conditions:
@@ -100,11 +100,11 @@ def _validate_finished(write: _Write) -> Iterator[Cause]:
         yield missing("status.startTime", "startTime is required for finished job")
     uncounted = status.get("uncountedTerminatedPods") or {}
     if any(uncounted.values()) and write.changes("finished", "uncountedTerminatedPods"):
-        shown = in_go(uncounted, succeeded=None, failed=None)
+        shown = as_go_struct(uncounted, succeeded=None, failed=None)
         yield invalid("status.uncountedTerminatedPods", shown, "must be empty for finished job")
 
 
-def _validate_indexes(write: _Write) -> Iterator[Cause]:
+def _validate_indexes(write: _StatusUpdate) -> Iterator[Cause]:
     spec, done, failed = write.spec, write.status.get("completedIndexes") or "", write.status.get("failedIndexes")
     completions = spec.get("completions", 0)
     is_new, is_failed_new = write.changes("completedIndexes"), write.changes("failedIndexes")
@@ -127,7 +127,7 @@ def _validate_indexes(write: _Write) -> Iterator[Cause]:
         yield invalid("status.failedIndexes", failed, f"failedIndexes and completedIndexes overlap at index: {both}")
 
 
-def _validate_pods(write: _Write) -> Iterator[Cause]:
+def _validate_pods(write: _StatusUpdate) -> Iterator[Cause]:
     status = write.status
     if "finished" in write.conditions and status.get("terminating", 0) > 0 and write.changes("finished", "terminating"):
         yield invalid("status.terminating", status["terminating"], "terminating>0 is invalid for finished job")
@@ -146,7 +146,7 @@ def _first_common(some: list[range], others: list[range]) -> int | None:
     return None
 
 
-def _validate_success(write: _Write) -> Iterator[Cause]:
+def _validate_success(write: _StatusUpdate) -> Iterator[Cause]:
     conditions = write.conditions
     if "SuccessCriteriaMet" in conditions:
         for other in ("Failed", "FailureTarget"):
@@ -159,8 +159,8 @@ def _validate_success(write: _Write) -> Iterator[Cause]:
         yield invalid_without_value(_CONDITIONS, why)
 
 
-def _validate_changes(write: _Write) -> Iterator[Cause]:
-    """What has happened stays so."""
+def _validate_changes(write: _StatusUpdate) -> Iterator[Cause]:
+    """Rejects updates that undo recorded progress."""
     spec, status, before = write.spec, write.status, write.before
     lost = write.known - write.conditions
     for name in ("Failed", "Complete", "FailureTarget"):
@@ -181,7 +181,7 @@ def _validate_changes(write: _Write) -> Iterator[Cause]:
 
 
 _RULES = (
-    _validate_values, _validate_ends, _validate_finished, _validate_indexes, _validate_pods, _validate_success,
+    _validate_values, _validate_terminal_state, _validate_finished, _validate_indexes, _validate_pods, _validate_success,
     _validate_changes,
 )  # fmt: skip
 """In Kubernetes' order."""

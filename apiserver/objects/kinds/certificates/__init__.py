@@ -1,1 +1,1 @@
-"""certificates.k8s.io/v1: requests for certificates, and root certificates."""
+"""certificates.k8s.io/v1: CertificateSigningRequest, PodCertificateRequest and ClusterTrustBundle."""

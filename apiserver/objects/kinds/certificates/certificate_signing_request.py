@@ -1,8 +1,8 @@
-"""CertificateSigningRequest (certificates.k8s.io/v1): a request for a certificate, which is approved and then signed.
+"""CertificateSigningRequest, CSR (certificates.k8s.io/v1): a certificate request to approve and then sign.
 
 After its creation only the status can change. Approvers write conditions through the subresource `approval`.
 
-Source: Kubernetes pkg/apis/certificates/validation, pkg/registry/certificates/certificates.
+Upstream: pkg/apis/certificates/validation, pkg/registry/certificates/certificates.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, unique
 from apiserver.objects.kinds.metadata import check_path_segment, update_validator
-from apiserver.objects.kinds.resource import Part, read_text
+from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_status
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, part, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, duplicate, forbidden, human_duration, invalid, missing, not_supported
 
 _USAGES = (
@@ -30,7 +30,7 @@ _MIN_EXPIRATION_S = 600
 
 
 def _conditions(request: Object) -> list[Object]:
-    return part(request, "status").get("conditions") or []
+    return nested(request, "status").get("conditions") or []
 
 
 def _prepare_update(request: Object, old: Object) -> None:
@@ -105,15 +105,15 @@ def _validate_status(request: Object, old: Object) -> Causes:
     for kind in (_APPROVED, _DENIED):
         if kind in added:
             yield forbidden("status.conditions", f'updates may not add a condition of type "{kind}"')
-    certificate = part(request, "status").get("certificate")
-    if certificate and certificate != part(old, "status").get("certificate"):
+    certificate = nested(request, "status").get("certificate")
+    if certificate and certificate != nested(old, "status").get("certificate"):
         problem = _certificate_problem(b64decode(certificate).decode(errors="replace"))
         if problem:
             yield invalid("status.certificate", "<certificate data>", problem)
 
 
 def _certificate_problem(text: str) -> str:
-    """What is wrong with a chain of certificates in PEM; "" if it is valid."""
+    """The error in a PEM certificate chain; "" if it is valid."""
     from apiserver.objects.kinds.certificates.x509 import find_certificate, pem_blocks  # slow to import
 
     blocks = pem_blocks(text)
@@ -129,13 +129,13 @@ def _certificate_problem(text: str) -> str:
 
 def _validate_update(request: Object, old: Object) -> Causes:
     """Decisions cannot be revoked, and an issued certificate cannot change."""
-    now, certificate = [each.get("type") for each in _conditions(request)], part(old, "status").get("certificate")
+    now, certificate = [each.get("type") for each in _conditions(request)], nested(old, "status").get("certificate")
     yield from (
         forbidden("status.conditions", f'updates may not remove a condition of type "{kind}"')
         for kind in (condition.get("type") for condition in _conditions(old))
         if kind in (_APPROVED, _DENIED, _FAILED) and kind not in now
     )
-    if certificate and part(request, "status").get("certificate") != certificate:
+    if certificate and nested(request, "status").get("certificate") != certificate:
         yield forbidden("status.certificate", "updates may not change a certificate that has been issued")
 
 
@@ -147,7 +147,7 @@ def _status_words(request: Object) -> str:
     types = {condition.get("type") for condition in _conditions(request)}
     words = [_DENIED if _DENIED in types else _APPROVED if _APPROVED in types else "Pending"]
     words += [_FAILED] if _FAILED in types else []
-    words += ["Issued"] if part(request, "status").get("certificate") else []
+    words += ["Issued"] if nested(request, "status").get("certificate") else []
     return ",".join(words)
 
 
@@ -162,11 +162,15 @@ RESOURCE = declare(
         column("Condition", _status_words),
     ),
     check_name=check_path_segment,
-    field_labels={"spec.signerName": read_text("spec", "signerName")},
+    field_labels={"spec.signerName": field_reader("spec", "signerName")},
     prepare_create=empty_status,
     prepare_update=_prepare_update,
     prepare_status_update=_prepare_status_update,
-    parts={"approval": Part(_prepare_approval, update_validator(_validate_update), {"f:status": {"f:conditions": {}}})},
+    subresource_strategies={
+        "approval": SubresourceStrategy(
+            _prepare_approval, update_validator(_validate_update), {"f:status": {"f:conditions": {}}}
+        )
+    },
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,

@@ -1,6 +1,6 @@
-"""ClusterTrustBundle (certificates.k8s.io/v1): root certificates, of one signer or for anybody.
+"""ClusterTrustBundle (certificates.k8s.io/v1): X.509 trust anchors, optionally linked to a signer.
 
-Source: Kubernetes pkg/apis/certificates/validation.
+Upstream: pkg/apis/certificates/validation.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import never_change
-from apiserver.objects.kinds.resource import read_text
-from apiserver.objects.kinds.tables import NAME, NONE, column, part, table_of
+from apiserver.objects.kinds.resource import field_reader
+from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, too_long
 
 _MAX_BYTES = 1024 * 1024
@@ -29,7 +29,7 @@ def _check_name(name: str, signer: str) -> list[str]:
 
 
 def _validate_certificates(text: str) -> list[Cause]:
-    from apiserver.objects.kinds.certificates import x509  # here, because it takes long to load
+    from apiserver.objects.kinds.certificates import x509  # slow to import
 
     if len(text.encode()) > _MAX_BYTES:
         return [too_long("spec.trustBundle", _MAX_BYTES)]
@@ -42,7 +42,7 @@ def _validate_certificates(text: str) -> list[Cause]:
             problems.append(f"entry {index} has PEM block headers")
         elif (certificate := x509.find_certificate(block.content)) is None:
             problems.append(f"entry {index} does not parse as X.509")
-        elif not x509.is_authority(certificate):
+        elif not x509.is_ca(certificate):
             problems.append(f"entry {index} does not have the CA bit set")
         else:
             found.setdefault(block.content, []).append(index)
@@ -55,7 +55,7 @@ def _validate_certificates(text: str) -> list[Cause]:
 
 
 def _validate(bundle: Object) -> list[Cause]:
-    spec, name = part(bundle, "spec"), bundle["metadata"].get("name", "")
+    spec, name = nested(bundle, "spec"), bundle["metadata"].get("name", "")
     signer = spec.get("signerName", "")
     causes = [invalid("metadata.name", name, why) for why in _check_name(name, signer)] if name else []
     causes += validate_signer(signer, "spec.signerName") if signer else []
@@ -65,7 +65,7 @@ def _validate(bundle: Object) -> list[Cause]:
 RESOURCE = declare(
     "certificates.k8s.io/v1 clustertrustbundles",
     table=table_of(NAME, column("SignerName", "spec.signerName", NONE)),
-    field_labels={"spec.signerName": read_text("spec", "signerName")},
+    field_labels={"spec.signerName": field_reader("spec", "signerName")},
     unconditional_update=False,
     check_name=lambda name: [],  # depends on the signer
     validate=_validate,

@@ -1,7 +1,8 @@
 """PodCertificateRequest (certificates.k8s.io/v1): a kubelet's request for the certificate of a pod.
 
-A signer decides once, in the status: Issued, Denied or Failed. Source: Kubernetes pkg/apis/certificates/validation, except that
-a certificate may begin at any time.
+A signer decides once, in the status: Issued, Denied or Failed.
+
+Upstream: pkg/apis/certificates/validation. Unlike upstream, a certificate's validity may begin at any time.
 """
 
 from __future__ import annotations
@@ -12,9 +13,9 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, conditions, never_change
-from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import default_fields, empty_status, replace_only_status
-from apiserver.objects.kinds.tables import NAME, column, labels_text, part, table_of
+from apiserver.objects.kinds.tables import NAME, column, labels_text, nested, table_of
 from apiserver.objects.meta import (
     Object,
     check_dns1123_subdomain,
@@ -36,7 +37,7 @@ _CURVES, _RSA_BITS = ("secp256r1", "secp384r1", "secp521r1"), ("3072", "4096")
 
 
 def _validate(request: Object) -> list[Cause]:
-    spec = part(request, "spec")
+    spec = nested(request, "spec")
     signer, seconds = spec.get("signerName", ""), spec.get("maxExpirationSeconds", 0)
     causes = validate_signer(signer, "spec.signerName")
     for owner in ("pod", "serviceAccount", "node"):
@@ -55,7 +56,7 @@ def _validate(request: Object) -> list[Cause]:
 
 def _validate_request(content: bytes) -> list[Cause]:
     """Validates the PKCS #10 request. Signers use only its public key, so nothing else in it is checked but the signature."""
-    from apiserver.objects.kinds.certificates import x509  # here, because it takes long to load
+    from apiserver.objects.kinds.certificates import x509  # slow to import
 
     path = "spec.stubPKCS10Request"
     if not content:
@@ -78,13 +79,13 @@ def _validate_request(content: bytes) -> list[Cause]:
 
 
 def _decisions(request: Object) -> list[str]:
-    found = [condition.get("type", "") for condition in part(request, "status").get("conditions") or ()]
+    found = [condition.get("type", "") for condition in nested(request, "status").get("conditions") or ()]
     return [kind for kind in found if kind in _DECISIONS]
 
 
 def _validate_status(request: Object, old: Object) -> Causes:
     """The status has at most one decision, and does not change after it. Only an issued request has other fields."""
-    status, causes, path = part(request, "status"), [], "status.conditions"
+    status, causes, path = nested(request, "status"), [], "status.conditions"
     for index, condition in enumerate(status.get("conditions") or ()):
         kind, value = condition.get("type", ""), condition.get("status", "")
         if kind not in _DECISIONS:
@@ -99,19 +100,19 @@ def _validate_status(request: Object, old: Object) -> Causes:
         return causes
     if _decisions(old):
         why = "immutable after PodCertificateRequest is issued, denied, or failed"
-        return [] if status == part(old, "status") else [invalid_without_value("status", why)]
+        return [] if status == nested(old, "status") else [invalid_without_value("status", why)]
     if _decisions(request) == ["Issued"]:
         return _validate_chain(request)
     if _decisions(request):
         why = "non-condition status fields must be empty when denying or failing the PodCertificateRequest"
         return [] if status.keys() == {"conditions"} else [invalid_without_value("status", why)]
     why = 'status is immutable unless transitioning to "Issued", "Denied", or "Failed"'
-    return [] if status == part(old, "status") else [invalid_without_value("status", why)]
+    return [] if status == nested(old, "status") else [invalid_without_value("status", why)]
 
 
 def _validate_chain(request: Object) -> Causes:
     """Validates the issued certificate, which is the first of the chain, and that the others are certificates."""
-    from apiserver.objects.kinds.certificates import x509  # here, because it takes long to load
+    from apiserver.objects.kinds.certificates import x509  # slow to import
 
     spec, status, path = request["spec"], request["status"], "status.certificateChain"
     chain = status.get("certificateChain", "")
@@ -141,7 +142,7 @@ def _validate_chain(request: Object) -> Causes:
 
 
 def _validate_times(status: Object, begin_s: float, end_s: float) -> Causes:
-    """begin_s, end_s: when the certificate is valid, in seconds since the epoch. The status repeats these times."""
+    """begin_s, end_s: the certificate's validity, in seconds since the epoch. The status must have the same times."""
     for field, expected in ("notBefore", begin_s), ("notAfter", end_s):
         if field not in status:
             yield missing(f"status.{field}", "must be present and consistent with the issued certificate")
@@ -169,9 +170,9 @@ RESOURCE = declare(
         column("UnverifiedUserAnnotations", "spec.unverifiedUserAnnotations", None, show=labels_text),
     ),
     field_labels={
-        "spec.signerName": read_text("spec", "signerName"),
-        "spec.podName": read_text("spec", "podName"),
-        "spec.nodeName": read_text("spec", "nodeName"),
+        "spec.signerName": field_reader("spec", "signerName"),
+        "spec.podName": field_reader("spec", "podName"),
+        "spec.nodeName": field_reader("spec", "nodeName"),
     },
     unconditional_update=False,
     defaults=default_fields({"spec.maxExpirationSeconds": _DAY_S}),

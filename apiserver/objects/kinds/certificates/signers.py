@@ -1,4 +1,4 @@
-"""Names of signers, which the kinds of certificates.k8s.io refer to."""
+"""Validates signer names for the kinds of certificates.k8s.io."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Reads certificates and certificate requests that objects contain: blocks in PEM, X.509 and PKCS #10.
+"""Parses the PEM blocks, X.509 certificates and PKCS #10 requests that API objects contain.
 
-Import this module where it is needed: it loads `cryptography`, which takes longer than loading all kinds.
+Import this module lazily: it loads `cryptography`, which takes longer than loading all kinds.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class PemBlock(NamedTuple):
 
 
 def pem_blocks(text: str) -> list[PemBlock]:
-    """The blocks of a text in PEM. Text between them, and blocks without valid base64, are skipped."""
+    """Parses PEM blocks. Skips anything between them, and blocks without valid base64."""
     blocks = []
     for kind, body in _BLOCK.findall(text):
         lines = body.split("\n")
@@ -45,7 +45,7 @@ def pem_blocks(text: str) -> list[PemBlock]:
 
 
 def find_certificate(content: bytes) -> Certificate | None:
-    """content: in DER. None: it is not a valid certificate."""
+    """Parses a DER certificate; None if it is invalid."""
     try:
         return load_der_x509_certificate(content)
     except ValueError:
@@ -53,15 +53,15 @@ def find_certificate(content: bytes) -> Certificate | None:
 
 
 def find_request(content: bytes) -> CertificateSigningRequest | None:
-    """content: in DER. None: it is not a valid request."""
+    """Parses a DER certificate request; None if it is invalid."""
     try:
         return load_der_x509_csr(content)
     except ValueError:
         return None
 
 
-def is_authority(certificate: Certificate) -> bool:
-    """Whether the certificate may sign others."""
+def is_ca(certificate: Certificate) -> bool:
+    """Whether the certificate is that of a certificate authority (CA)."""
     try:
         return certificate.extensions.get_extension_for_class(BasicConstraints).value.ca
     except (ExtensionNotFound, ValueError):
@@ -86,7 +86,7 @@ def key_type(key: Any) -> tuple[str, str]:
 
 
 def explain_pair(certificates: str, key: str) -> str:
-    """Why a server cannot use these texts in PEM as its certificate and key, in the words of Go's crypto/tls; "" if it can."""
+    """Why a PEM certificate and key are not a usable TLS key pair, as Go's crypto/tls reports it; "" if they are."""
     blocks, keys = pem_blocks(certificates), pem_blocks(key)
     own = next((block for block in blocks if block.kind == CERTIFICATE), None)
     private = next((block for block in keys if block.kind.endswith(_PRIVATE_KEY)), None)

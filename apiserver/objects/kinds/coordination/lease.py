@@ -1,6 +1,6 @@
 """Lease (coordination.k8s.io/v1): held by a leader or a node, which renews it to show that it is alive.
 
-Source: Kubernetes pkg/apis/coordination/validation, pkg/registry/coordination/lease.
+Upstream: pkg/apis/coordination/validation, pkg/registry/coordination/lease.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ RESOURCE = declare(
     table=table_of(NAME, column("Holder", "spec.holderIdentity"), AGE),
     unconditional_update=False,
     create_on_update=True,
-    shares_parts=True,
+    shares_fields=True,
     defaults=default_spec,
     validate=_validate,
 )

@@ -1,1 +1,1 @@
-"""The core group, v1."""
+"""The kinds of the core API group (v1)."""

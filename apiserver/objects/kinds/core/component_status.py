@@ -1,4 +1,4 @@
-"""ComponentStatus (v1): whether a part of the control plane is healthy. Deprecated, and never stored."""
+"""ComponentStatus (v1): the health of a control plane component. Deprecated, and never stored."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ RESOURCE = declare(
     "v1 componentstatuses",
     table=table_of(
         NAME,
-        column("Status", _health, text="Status of the component conditions"),
-        column("Message", _condition_field("message"), text="Message of the component conditions"),
-        column("Error", _condition_field("error"), text="Error of the component conditions"),
+        column("Status", _health, description="Status of the component conditions"),
+        column("Message", _condition_field("message"), description="Message of the component conditions"),
+        column("Error", _condition_field("error"), description="Error of the component conditions"),
     ),
     is_virtual=True,
     deprecation="v1 ComponentStatus is deprecated in v1.19+",

@@ -2,7 +2,7 @@
 
 Secrets have the same rules for keys, and can be immutable, too.
 
-Source: Kubernetes pkg/apis/core/validation.
+Upstream: pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def validate_keys(obj: Object, field: str) -> list[Cause]:
 
 
 def decoded_bytes(data: Object) -> int:
-    """The size of base64 texts after decoding."""
+    """The total size of the base64 values after decoding."""
     return sum(len(b64decode(text)) for text in data.values() if text)
 
 
@@ -58,7 +58,7 @@ def _count(config_map: Object) -> int:
 
 RESOURCE = declare(
     "v1 configmaps",
-    table=table_of(NAME, column("Data", _count, text=_DATA_TEXT), AGE),
+    table=table_of(NAME, column("Data", _count, description=_DATA_TEXT), AGE),
     validate=_validate,
     validate_update=lambda config_map, old: validate_immutable(config_map, old, "data", "binaryData"),
 )

@@ -1,6 +1,6 @@
 """Endpoints (v1): the addresses behind a service. Deprecated in favour of EndpointSlice.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The same events are also served as events.k8s.io/v1.
 
-Source: Kubernetes pkg/apis/core/validation/events.go, pkg/registry/core/event.
+Upstream: pkg/apis/core/validation/events.go, pkg/registry/core/event.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import label_name, unchanged
 from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.tables import NAME, Table, name_of
 from apiserver.objects.meta import Column, Object, age, invalid, missing
 
@@ -39,10 +39,10 @@ def _default(event: Object) -> None:
 
 
 def validate_any_event(event: Object, controller: str) -> Causes:
-    """The rules for events of both API groups. controller: the name of the field reportingComponent in the group.
+    """Validates events of both API groups. controller: the group's name for the field reportingComponent.
 
-    An event is in the namespace of its object; events of cluster-wide objects are in "default" or "kube-system". An event with
-    `eventTime` is of the new form, and may name an object of another namespace.
+    An event is in the namespace of its object; events of cluster-scoped objects are in "default" or "kube-system". An
+    event with `eventTime` is of the new form, and may refer to an object in another namespace.
     """
     about = (event.get("involvedObject") or {}).get("namespace", "")
     namespace, is_new = event["metadata"].get("namespace", ""), event.get("eventTime") is not None
@@ -118,13 +118,13 @@ RESOURCE = declare(
     any_finalizer=True,
     field_labels={
         **{
-            f"involvedObject.{field}": read_text("involvedObject", field)
+            f"involvedObject.{field}": field_reader("involvedObject", field)
             for field in ("kind", "namespace", "name", "uid", "apiVersion", "resourceVersion", "fieldPath")
         },
-        "reason": read_text("reason"),
-        "reportingComponent": read_text("reportingComponent"),
+        "reason": field_reader("reason"),
+        "reportingComponent": field_reader("reportingComponent"),
         "source": lambda event: (event.get("source") or {}).get("component") or event.get("reportingComponent") or "",
-        "type": read_text("type"),
+        "type": field_reader("type"),
     },
     defaults=_default,
     validate=lambda event: validate_any_event(event, "reportingComponent"),

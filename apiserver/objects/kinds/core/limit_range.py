@@ -1,6 +1,6 @@
-"""LimitRange (v1): the smallest, largest and default amounts of resources of the pods, containers and claims in a namespace.
+"""LimitRange (v1): minimum, maximum and default resources for the pods, containers and PVCs of a namespace.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_qu
 
 _TYPES = ("Container", "PersistentVolumeClaim", "Pod")
 _AMOUNTS = ("max", "min", "default", "defaultRequest", "maxLimitRequestRatio")
-# (field with the smaller amount, field with the larger amount, field of the cause, message if the smaller one is larger)
+# (field with the smaller quantity, field with the larger one, field of the error, message if the order is violated)
 _ORDER = (
     ("min", "max", "min", "min value {0} is greater than max value {1}"),
     ("min", "defaultRequest", "defaultRequest", "min value {0} is greater than default request value {1}"),

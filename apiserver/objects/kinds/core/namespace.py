@@ -1,7 +1,7 @@
 """Namespace (v1): a scope for the names of objects.
 
-A deleted namespace remains until its objects are deleted. A finalizer in its spec ensures this; only namespaces/finalize removes
-it.
+A deleted namespace stays Terminating until its objects are deleted. A finalizer in its spec ensures this; only the
+subresource namespaces/finalize removes it.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import update_validator, validate_finalizer
-from apiserver.objects.kinds.resource import Part, read_text
+from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, check_dns1123_label, invalid
@@ -59,15 +59,15 @@ def _validate_status(namespace: Object, old: Object) -> list[Cause]:
 
 RESOURCE = declare(
     "v1 namespaces",
-    table=table_of(NAME, column("Status", "status.phase", text="The status of the namespace"), AGE),
-    field_labels={"status.phase": read_text("status", "phase"), "name": read_text("metadata", "name")},
+    table=table_of(NAME, column("Status", "status.phase", description="The status of the namespace"), AGE),
+    field_labels={"status.phase": field_reader("status", "phase"), "name": field_reader("metadata", "name")},
     check_name=check_dns1123_label,
     has_spec_finalizers=True,
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
     prepare_delete=_prepare_delete,
-    parts={"finalize": Part(keep_status, update_validator())},
+    subresource_strategies={"finalize": SubresourceStrategy(keep_status, update_validator())},
     validate=_validate,
     validate_status=_validate_status,
 )

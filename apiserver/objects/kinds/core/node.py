@@ -1,6 +1,6 @@
 """Node (v1): a machine that runs pods.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/printers/internalversion.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/printers/internalversion.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, cidr, find_network, label_name, label_value
 from apiserver.objects.kinds.pod_template.placement import TAINT_EFFECTS
-from apiserver.objects.kinds.resource import read_text
-from apiserver.objects.kinds.resource_lists import any_name, resource_list, round_amounts
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, column, part, table_of, wide
+from apiserver.objects.kinds.resource import field_reader
+from apiserver.objects.kinds.resource_lists import any_name, resource_list, round_quantities
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, column, nested, table_of, wide
 from apiserver.objects.meta import Object, duplicate, forbidden, invalid
 
 _INFO = (
@@ -33,8 +33,8 @@ _FEATURE_TEXT = (
 def _default(node: Object) -> None:
     node.setdefault("spec", {})
     status = node.setdefault("status", {})
-    round_amounts(status.get("capacity"))
-    round_amounts(status.get("allocatable"))
+    round_quantities(status.get("capacity"))
+    round_quantities(status.get("allocatable"))
     if "capacity" in status:
         status["allocatable"] = {**status["capacity"], **(status.get("allocatable") or {})}
     status.setdefault("daemonEndpoints", {}).setdefault("kubeletEndpoint", {}).setdefault("Port", 0)
@@ -43,8 +43,8 @@ def _default(node: Object) -> None:
         info.setdefault(field, "")
 
 
-def _align_networks(node: Object) -> None:
-    """podCIDR is the old name of the first of podCIDRs. If they differ, podCIDR counts."""
+def _align_pod_cidrs(node: Object) -> None:
+    """podCIDR is the legacy name of podCIDRs[0]. If they differ, podCIDR wins."""
     spec = node.get("spec") or {}
     first, networks = spec.get("podCIDR"), spec.get("podCIDRs") or []
     if first and networks[:1] != [first]:
@@ -116,9 +116,9 @@ _ROLE_LABEL = "kubernetes.io/role"
 
 
 def node_status(node: Object) -> str:
-    ready = [each for each in part(node, "status").get("conditions") or () if each.get("type") == "Ready"]
+    ready = [each for each in nested(node, "status").get("conditions") or () if each.get("type") == "Ready"]
     words = [("Ready" if each.get("status") == "True" else "NotReady") for each in ready] or ["Unknown"]
-    if part(node, "spec").get("unschedulable"):
+    if nested(node, "spec").get("unschedulable"):
         words.append("SchedulingDisabled")
     return ",".join(words)
 
@@ -142,19 +142,19 @@ RESOURCE = declare(
     storage_name="minions",
     table=table_of(
         NAME,
-        column("Status", node_status, text="The status of the node"),
-        column("Roles", "metadata.labels", {}, show=_roles, text="The roles of the node"),
+        column("Status", node_status, description="The status of the node"),
+        column("Roles", "metadata.labels", {}, show=_roles, description="The roles of the node"),
         AGE,
-        column("Version", "status.nodeInfo.kubeletVersion", text="Kubelet Version reported by the node."),
+        column("Version", "status.nodeInfo.kubeletVersion", description="Kubelet Version reported by the node."),
         wide("Internal-IP", "status.addresses", show=_address("InternalIP")),
         wide("External-IP", "status.addresses", show=_address("ExternalIP")),
         wide("OS-Image", "status.nodeInfo.osImage", show=_or_unknown),
         wide("Kernel-Version", "status.nodeInfo.kernelVersion", show=_or_unknown),
         wide("Container-Runtime", "status.nodeInfo.containerRuntimeVersion", show=_or_unknown),
     ),
-    field_labels={"spec.unschedulable": read_text("spec", "unschedulable", default="false")},
+    field_labels={"spec.unschedulable": field_reader("spec", "unschedulable", default="false")},
     defaults=_default,
-    prepare_create=_align_networks,  # and the status is kept, because nodes register with it
+    prepare_create=_align_pod_cidrs,  # and the status is kept, because nodes register with it
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,

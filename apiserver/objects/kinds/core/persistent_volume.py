@@ -1,6 +1,6 @@
-"""PersistentVolume (v1): a volume of the cluster, to which a claim can be bound.
+"""PersistentVolume, PV (v1): cluster storage to which a PersistentVolumeClaim can be bound.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/persistentvolume.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/persistentvolume.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, optional, positive_quantity, unchanged
 from apiserver.objects.kinds.pod_template.volume_sources import PERSISTENT_SOURCES, validate_volume_source
 from apiserver.objects.kinds.pod_template.volumes import default_volume_source
-from apiserver.objects.kinds.resource_lists import round_amounts
+from apiserver.objects.kinds.resource_lists import round_quantities
 from apiserver.objects.kinds.selectors import node_selector, warn_of_node_term
-from apiserver.objects.kinds.strategy import first_status, set_missing
+from apiserver.objects.kinds.strategy import initial_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, slashed, table_of, wide
 from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, missing, not_supported, shown
 
@@ -33,7 +33,7 @@ def _default(volume: Object) -> None:
     set_missing(spec, "persistentVolumeReclaimPolicy", "Retain")
     spec.setdefault("volumeMode", "Filesystem")
     default_volume_source(spec)
-    round_amounts(spec.get("capacity"))
+    round_quantities(spec.get("capacity"))
     set_missing(volume.setdefault("status", {}), "phase", "Pending")
 
 
@@ -87,7 +87,7 @@ def _validate(volume: Object) -> Causes:
 
 
 def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
-    """Validates the spec of a volume that has no PersistentVolume. It can only be one of a CSI driver."""
+    """Validates an inline volume spec, which has no PersistentVolume. Its source must be CSI."""
     no_place = "may not be specified in the context of inline volumes"
     causes = [forbidden(f"{path}.{field}", no_place) for field in ("claimRef", "capacity") if spec.get(field)]
     if spec.get("csi") is None:
@@ -149,7 +149,7 @@ RESOURCE = declare(
         column("Reclaim Policy", "spec.persistentVolumeReclaimPolicy"),
         column("Status", phase_text),
         column("Claim", "spec.claimRef", None, show=slashed("namespace", "name")),
-        column("StorageClass", class_text, text="StorageClass of the pv"),
+        column("StorageClass", class_text, description="StorageClass of the pv"),
         column("VolumeAttributesClass", "spec.volumeAttributesClassName", UNSET),
         column("Reason", "status.reason"),
         AGE,
@@ -157,7 +157,7 @@ RESOURCE = declare(
     ),
     returns_deleted=True,
     defaults=_default,
-    prepare_create=first_status({"phase": "Pending"}),
+    prepare_create=initial_status({"phase": "Pending"}),
     stamp=_stamp,
     validate=_validate,
     validate_update=_validate_update,

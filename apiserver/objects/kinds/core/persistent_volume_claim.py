@@ -1,8 +1,8 @@
-"""PersistentVolumeClaim (v1): a request for storage. It is bound to a PersistentVolume.
+"""PersistentVolumeClaim, PVC (v1): a request for storage. It is bound to a PersistentVolume.
 
-StatefulSets and ephemeral volumes have templates of claims, for which the same rules apply.
+StatefulSets and ephemeral volumes have PVC templates, to which the same rules apply.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/persistentvolumeclaim.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/persistentvolumeclaim.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from apiserver.objects.kinds.fields import (
     quantity,
     unchanged,
 )
-from apiserver.objects.kinds.resource_lists import round_amounts, warn_of_fractions
+from apiserver.objects.kinds.resource_lists import round_quantities, warn_of_fractions
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, part, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, table_of, wide
 from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
@@ -46,8 +46,8 @@ VOLUME_MODES = enum("v1.PersistentVolumeMode")
 def default_claim_spec(spec: Object) -> None:
     spec.setdefault("volumeMode", "Filesystem")
     resources = spec.setdefault("resources", {})
-    round_amounts(resources.get("requests"))
-    round_amounts(resources.get("limits"))
+    round_quantities(resources.get("requests"))
+    round_quantities(resources.get("limits"))
 
 
 def default_claim(claim: Object) -> None:
@@ -64,7 +64,7 @@ def _prepare_create(claim: Object) -> None:
 
 def _prepare_update(claim: Object, old: Object) -> None:
     keep_status(claim, old)
-    # An old claim without dataSourceRef stays as it is.
+    # An old PVC without dataSourceRef stays as it is.
     if "dataSource" not in old["spec"] or "dataSourceRef" in old["spec"]:
         _align_sources(claim["spec"])
 
@@ -72,7 +72,7 @@ def _prepare_update(claim: Object, old: Object) -> None:
 def _align_sources(spec: Object) -> None:
     """Copies dataSource to its successor dataSourceRef or back, if only one is set.
 
-    dataSource can only be a claim or a snapshot; anything else is removed.
+    dataSource can only be a PVC or a snapshot; anything else is removed.
     """
     known = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
     source = spec.get("dataSource")
@@ -95,7 +95,7 @@ def access_modes(modes: list[str], path: str) -> Causes:
 
 
 def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
-    """Validates the spec of a claim or of a template of claims."""
+    """Validates the spec of a PVC or a PVC template."""
     modes = spec.get("accessModes") or []
     causes = [] if modes else [missing(f"{path}.accessModes", "at least 1 access mode is required")]
     causes += label_selector(spec.get("selector"), f"{path}.selector")
@@ -142,7 +142,7 @@ _FIXED_TEXT = (
 
 
 def _validate_update(claim: Object, old: Object) -> Causes:
-    """A claim cannot be bound again. A bound claim can only grow and change its VolumeAttributesClass."""
+    """A PVC cannot be rebound. A bound PVC can only be expanded and change its VolumeAttributesClass."""
     spec: Object = deep_copy(claim.get("spec") or {})
     before: Object = deep_copy(old.get("spec") or {})
     if not before.get("volumeName"):
@@ -174,16 +174,16 @@ _RESIZE_STATES = (
 
 
 def _validate_status(claim: Object, old: Object) -> Causes:
-    status = part(claim, "status")
+    status = nested(claim, "status")
     for field in ("capacity", "allocatedResources"):
-        for name, amount in part(status, field).items():
+        for name, amount in nested(status, field).items():
             yield from quantity(amount, f"status.{field}[{name}]")
     for field in ("allocatedResources", "allocatedResourceStatuses"):
-        for name in part(status, field):
+        for name in nested(status, field):
             yield from label_name(name, f"status.{field}")
             if name != "storage" and ("/" not in name or "kubernetes.io/" in name):
                 yield not_supported(f"status.{field}", name, ("storage",))
-    for name, state in part(status, "allocatedResourceStatuses").items():
+    for name, state in nested(status, "allocatedResourceStatuses").items():
         if state not in _RESIZE_STATES:
             yield not_supported("status.allocatedResourceStatuses", name, _RESIZE_STATES)
 
@@ -194,7 +194,7 @@ _OLD_CLASS = "volume.beta.kubernetes.io/storage-class"
 
 
 def warn_of_old_class(obj: Object) -> list[str]:
-    """Warnings for claims and volumes that name their storage class in an annotation."""
+    """Warnings for PVCs and PVs that name their StorageClass in the deprecated annotation."""
     if _OLD_CLASS not in (obj["metadata"].get("annotations") or {}):
         return []
     return [f'metadata.annotations[{_OLD_CLASS}]: deprecated since v1.8; use "storageClassName" attribute instead']
@@ -212,12 +212,14 @@ def warn_of_claim_spec(spec: Object, path: str) -> list[str]:
 
 
 def _capacity(claim: Object) -> str:
-    """Capacity and access modes are shown only if the claim has a volume."""
-    return str(find_field(claim, "status.capacity.storage", "0")) if part(claim, "spec").get("volumeName") else ""
+    """Capacity and access modes are shown only if the PVC has a volume."""
+    return str(find_field(claim, "status.capacity.storage", "0")) if nested(claim, "spec").get("volumeName") else ""
 
 
 def _modes(claim: Object) -> str:
-    return access_modes_text(part(claim, "status").get("accessModes")) if part(claim, "spec").get("volumeName") else ""
+    return (
+        access_modes_text(nested(claim, "status").get("accessModes")) if nested(claim, "spec").get("volumeName") else ""
+    )
 
 
 def access_modes_text(modes: list[str] | None) -> str:
@@ -225,16 +227,16 @@ def access_modes_text(modes: list[str] | None) -> str:
 
 
 def class_text(obj: Object) -> str:
-    """The storage class of a claim or a volume."""
+    """The StorageClass of a PVC or PV."""
     annotations = obj["metadata"].get("annotations") or {}
-    return str(annotations.get(_OLD_CLASS) or part(obj, "spec").get("storageClassName") or "")
+    return str(annotations.get(_OLD_CLASS) or nested(obj, "spec").get("storageClassName") or "")
 
 
 def phase_text(obj: Object) -> str:
-    """The status of a claim or a volume."""
+    """The Status cell of a PVC or PV."""
     if obj["metadata"].get("deletionTimestamp"):
         return "Terminating"
-    return str(part(obj, "status").get("phase", ""))
+    return str(nested(obj, "status").get("phase", ""))
 
 
 RESOURCE = declare(
@@ -245,7 +247,7 @@ RESOURCE = declare(
         column("Volume", "spec.volumeName"),
         column("Capacity", _capacity),
         column("Access Modes", _modes),
-        column("StorageClass", class_text, text="StorageClass of the pvc"),
+        column("StorageClass", class_text, description="StorageClass of the pvc"),
         column("VolumeAttributesClass", "spec.volumeAttributesClassName", UNSET),
         AGE,
         wide("VolumeMode", "spec.volumeMode", UNSET),

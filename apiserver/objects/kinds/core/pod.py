@@ -3,7 +3,7 @@
 pod_update.py defines which fields can change after the creation. The scheduler assigns the node through pods/binding. The server
 sets the first phase and the QoS class, the node everything else in the status.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/pod.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/pod.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 from apiserver.errors import Cause
 from apiserver.objects.kinds.core.pod_row import TABLE
 from apiserver.objects.kinds.core.pod_status import complete_status, validate_status
-from apiserver.objects.kinds.core.pod_subresources import PARTS
+from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
 from apiserver.objects.kinds.core.pod_update import validate_update
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
@@ -27,7 +27,7 @@ from apiserver.objects.kinds.pod_template.template import (
     warn_of_name,
     warn_of_pod_template,
 )
-from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
 from apiserver.objects.meta import Object, forbidden, missing
 from apiserver.objects.placement import default_requests, pod_affinity_terms, qos_class
@@ -84,7 +84,7 @@ def _add_expressions(term: Object, field: str, operator: str, labels: Object) ->
 
 
 def _prepare_update(pod: Object, old: Object) -> None:
-    """A client that does not know spec.resources leaves them as they are."""
+    """Preserves spec.resources for clients that do not know the field."""
     keep_status(pod, old)
     if pod["spec"].get("resources") is None:
         restore(pod["spec"], old["spec"], "resources")
@@ -98,7 +98,7 @@ def _prepare_status_update(pod: Object, old: Object) -> None:
 
 
 def _grace_s(pod: Object, requested_s: int | None) -> int:
-    """0 for a pod that is on no node or has ended."""
+    """The deletion grace period in seconds; 0 for a pod that is unscheduled or has terminated."""
     spec, status = pod.get("spec") or {}, pod.get("status") or {}
     if not spec.get("nodeName") or status.get("phase") in ("Succeeded", "Failed"):
         return 0
@@ -157,26 +157,26 @@ RESOURCE = declare(
     table=TABLE,
     tracks_generation=True,
     returns_deleted=True,
-    shares_parts=True,
+    shares_fields=True,
     status_reset_fields={"f:spec": {}, "f:metadata": {"f:deletionTimestamp": {}, "f:ownerReferences": {}}},
     field_labels={
-        "spec.nodeName": read_text("spec", "nodeName"),
-        "spec.host": read_text("spec", "nodeName"),  # its name before v1
-        "spec.restartPolicy": read_text("spec", "restartPolicy"),
-        "spec.schedulerName": read_text("spec", "schedulerName"),
-        "spec.serviceAccountName": read_text("spec", "serviceAccountName"),
-        "spec.hostNetwork": read_text("spec", "hostNetwork", default="false"),
-        "status.phase": read_text("status", "phase"),
-        "status.podIP": read_text("status", "podIP"),
+        "spec.nodeName": field_reader("spec", "nodeName"),
+        "spec.host": field_reader("spec", "nodeName"),  # its name before v1
+        "spec.restartPolicy": field_reader("spec", "restartPolicy"),
+        "spec.schedulerName": field_reader("spec", "schedulerName"),
+        "spec.serviceAccountName": field_reader("spec", "serviceAccountName"),
+        "spec.hostNetwork": field_reader("spec", "hostNetwork", default="false"),
+        "status.phase": field_reader("status", "phase"),
+        "status.podIP": field_reader("status", "podIP"),
         "status.podIPs": _addresses,
-        "status.nominatedNodeName": read_text("status", "nominatedNodeName"),
+        "status.nominatedNodeName": field_reader("status", "nominatedNodeName"),
     },
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
     prepare_status_update=_prepare_status_update,
     grace_s=_grace_s,
-    parts=PARTS,
+    subresource_strategies=SUBRESOURCE_STRATEGIES,
     validate=_validate,
     validate_update=validate_update,
     validate_status=validate_status,

@@ -1,13 +1,15 @@
-"""The row of a pod in `kubectl get pods`. The Status cell summarizes the state of the pod and its containers in one word.
+"""The table row of a pod in `kubectl get pods`.
 
-Source: Kubernetes pkg/printers/internalversion (printPod), also for the order of the rules.
+The Status cell summarizes the state of the pod and its containers in one word.
+
+Upstream: pkg/printers/internalversion (printPod), which also defines the order of the rules.
 """
 
 from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, Table, object_age, part
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, Table, nested, object_age
 from apiserver.objects.meta import Column, Object, age, find_condition, is_condition_true, parse_time
 
 _COLUMNS = (
@@ -37,7 +39,9 @@ class _Summary(NamedTuple):
 
 
 class PodSummary(NamedTuple):
-    """What the cells say. ready: such as "1/2". last_restart: an RFC 3339 time, "" if no container has restarted."""
+    """The values of a pod's cells. ready: such as "1/2". last_restart: an RFC 3339 time, "" if no container has
+    restarted.
+    """
 
     status: str
     ready: str
@@ -46,7 +50,7 @@ class PodSummary(NamedTuple):
 
 
 def _row(pod: Object, now: float) -> list[Any]:
-    spec, status = part(pod, "spec"), part(pod, "status")
+    spec, status = nested(pod, "spec"), nested(pod, "status")
     reason, ready, count, last_restart = summarize_pod(pod)
     restarts = f"{count} ({age(last_restart, now)} ago)" if count and last_restart else str(count)
     addresses = status.get("podIPs") or [{"ip": status.get("podIP", "")}]
@@ -64,11 +68,11 @@ def _row(pod: Object, now: float) -> list[Any]:
 
 
 def summarize_pod(pod: Object) -> PodSummary:
-    spec = part(pod, "spec")
+    spec = nested(pod, "spec")
     sidecars = {c.get("name") for c in spec.get("initContainers") or () if c.get("restartPolicy") == "Always"}
     summary = _summarize(pod, sidecars)
     total = len(spec.get("containers") or ()) + len(sidecars)
-    status = _deletion(pod, part(pod, "status")) or summary.reason
+    status = _deletion(pod, nested(pod, "status")) or summary.reason
     return PodSummary(status, f"{summary.ready}/{total}", summary.restarts, summary.last_restart)
 
 
@@ -86,7 +90,7 @@ def _deletion(pod: Object, status: Object) -> str:
 
 
 def _summarize(pod: Object, sidecars: set[Any]) -> _Summary:
-    status = part(pod, "status")
+    status = nested(pod, "status")
     reason = status.get("reason") or status.get("phase", "")
     if (find_condition(pod, "PodScheduled") or {}).get("reason") == "SchedulingGated":
         reason = "SchedulingGated"
@@ -114,7 +118,7 @@ def _summarize(pod: Object, sidecars: set[Any]) -> _Summary:
 def _init_state(pod: Object, sidecars: set[Any]) -> tuple[int, str, list[Object]]:
     """(number of ready sidecars, "Init:…" reason of the init container that the pod waits for or "", statuses up to this one)"""
     ready = 0
-    statuses = part(pod, "status").get("initContainerStatuses") or []
+    statuses = nested(pod, "status").get("initContainerStatuses") or []
     for index, container in enumerate(statuses):
         state = container.get("state") or {}
         terminated = state.get("terminated")
@@ -123,7 +127,7 @@ def _init_state(pod: Object, sidecars: set[Any]) -> tuple[int, str, list[Object]
         if container.get("name") in sidecars and container.get("started"):
             ready += bool(container.get("ready"))
             continue
-        reason = _init_reason(state, index, len(part(pod, "spec").get("initContainers") or ()))
+        reason = _init_reason(state, index, len(nested(pod, "spec").get("initContainers") or ()))
         return ready, reason, statuses[: index + 1]
     return ready, "", statuses
 
@@ -154,7 +158,7 @@ def _exit_reason(terminated: Object) -> str:
 
 
 def _gates(pod: Object) -> str:
-    gates = part(pod, "spec").get("readinessGates")
+    gates = nested(pod, "spec").get("readinessGates")
     if not gates:
         return NONE
     return f"{sum(is_condition_true(pod, gate.get('conditionType', '')) for gate in gates)}/{len(gates)}"

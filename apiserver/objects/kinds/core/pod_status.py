@@ -1,6 +1,6 @@
 """Completes and validates the status of a pod.
 
-Source: Kubernetes pkg/apis/core/validation (ValidatePodStatusUpdate), pkg/apis/core/v1/conversion.go, pkg/registry/core/pod.
+Upstream: pkg/apis/core/validation (ValidatePodStatusUpdate), pkg/apis/core/v1/conversion.go, pkg/registry/core/pod.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from apiserver.objects.kinds.fields import (
     unique,
 )
 from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, forbidden, immutable, invalid, missing
-from apiserver.objects.placement import can_restart_all, is_started_again
+from apiserver.objects.placement import can_restart_all, should_restart
 
 _NEGATIVE = "must be a non-negative integer"
 _KNOWN_CONDITIONS = frozenset(("PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"))
@@ -41,7 +41,7 @@ _LISTS: dict[str, Object] = {
     "containerStatuses": {"state": {}, "lastState": {}},
     "ephemeralContainerStatuses": {"state": {}, "lastState": {}},
 }
-"""Fields that each entry of these lists has in Kubernetes, even if nobody has set them: they are structs in its Go types."""
+"""Fields that every entry of these lists has, even if unset, because they are structs in the Go types."""
 
 
 def complete_status(status: Object, old: Object) -> Object:
@@ -136,7 +136,7 @@ def _may_restart(spec: Object, field: str, name: str | None, exit_code: int) -> 
     if field == "ephemeralContainers":
         return False
     container: Object = next((each for each in spec.get(field) or () if each["name"] == name), {})
-    return can_restart_all(spec) or is_started_again(container, exit_code, spec.get("restartPolicy", "Always"))
+    return can_restart_all(spec) or should_restart(container, exit_code, spec.get("restartPolicy", "Always"))
 
 
 def _users(statuses: list[Object], path: str) -> Causes:
@@ -160,7 +160,7 @@ def _addresses(addresses: list[str], path: str) -> list[Cause]:
 
 
 def _claims(statuses: list[Object], spec: Object, path: str) -> list[Cause]:
-    """The claims that were made from templates."""
+    """Validates the statuses of the ResourceClaims that were generated from templates."""
     known = [claim["name"] for claim in spec.get("resourceClaims") or ()]
     seen: set[str] = set()
 
@@ -175,7 +175,7 @@ def _claims(statuses: list[Object], spec: Object, path: str) -> list[Cause]:
 
 
 def _extended(status: Object, spec: Object, path: str) -> list[Cause]:
-    """The claim for extended resources: which of its requests is for which resource of which container."""
+    """Validates the status of the ResourceClaim for extended resources, which maps its requests to container resources."""
     containers = {each["name"]: each for field in ("initContainers", "containers") for each in spec.get(field) or ()}
     mappings, where = status.get("requestMappings") or [], f"{path}.requestMappings"
     causes = [] if mappings else [missing(where, "at least one request mapping is required")]

@@ -1,8 +1,8 @@
-"""Subresources that change a part of a pod's spec: pods/ephemeralcontainers, and pods/resize.
+"""The subresources pods/ephemeralcontainers and pods/resize (in-place resize), which update a pod's spec.
 
 A resize can change the requests and limits for cpu and memory: of containers, and of the pod as a whole. It cannot remove any.
 
-Source: Kubernetes pkg/apis/core/validation (ValidatePodEphemeralContainersUpdate, ValidatePodResize), pkg/registry/core/pod.
+Upstream: pkg/apis/core/validation (ValidatePodEphemeralContainersUpdate, ValidatePodResize), pkg/registry/core/pod.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from apiserver.errors import Cause
 from apiserver.objects.kinds.metadata import validate_metadata_update
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
-from apiserver.objects.kinds.resource import Part
+from apiserver.objects.kinds.resource import SubresourceStrategy
 from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, parse_quantity
 from apiserver.objects.placement import MIRROR, POD_RESOURCES, qos_class
@@ -72,7 +72,7 @@ _REST = "only cpu and memory resources"
 
 
 def _take_resources(spec: Object, new: Object) -> None:
-    if new.get("resources") is not None:  # a client that does not know them leaves them as they are
+    if new.get("resources") is not None:  # preserved for clients that do not know the field
         spec["resources"] = new["resources"]
     default_pod_resources(spec)
     for field in _LISTS:
@@ -120,7 +120,7 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
 
 
 def _resized_pod(new: Object | None, old: Object | None) -> Iterator[Cause]:
-    """Validates a change of the resources that a pod has for all its containers together."""
+    """Validates a change of pod-level resources."""
     new, old = new or {}, old or {}
     yield from _removed(new, old, "spec.resources", "pod-level resource")
     if _rest(new) != _rest(old):
@@ -133,7 +133,7 @@ def _resized_containers(spec: Object, before: Object, field: str) -> Iterator[Ca
         resources, known = container.get("resources") or {}, old.get("resources") or {}
         yield from _removed(resources, known, f"{path}.resources", "resource")
         has_other_policy = (container.get("resizePolicy") or []) != (old.get("resizePolicy") or [])
-        # Kubernetes refuses to resize any pod that has a container with claims.
+        # Kubernetes rejects the resize of any pod that has a container with ResourceClaims.
         if _rest(resources) != _rest(known) or known.get("claims") or has_other_policy:
             if field == "containers":
                 yield forbidden("spec", f"{_REST} are mutable")
@@ -148,7 +148,7 @@ def _removed(new: Object, old: Object, path: str, what: str) -> Iterator[Cause]:
 
 
 def _rest(resources: Object | None) -> Object:
-    """What a resize cannot change."""
+    """The resource fields that a resize cannot change."""
     given = resources or {}
     rest: Object = {
         field: {
@@ -161,9 +161,11 @@ def _rest(resources: Object | None) -> Object:
 
 _RESIZED_FIELDS: Object = {"*": {f"f:{field}": {} for field in _RESIZED}}
 
-PARTS = {
-    "ephemeralcontainers": Part(
+SUBRESOURCE_STRATEGIES = {
+    "ephemeralcontainers": SubresourceStrategy(
         _only(_take_ephemeral_containers), _validate_ephemeral_containers, {"f:spec": {"f:ephemeralContainers": {}}}
     ),
-    "resize": Part(_prepare_resize, _validate_resize, {"f:spec": {f"f:{field}": _RESIZED_FIELDS for field in _LISTS}}),
+    "resize": SubresourceStrategy(
+        _prepare_resize, _validate_resize, {"f:spec": {f"f:{field}": _RESIZED_FIELDS for field in _LISTS}}
+    ),
 }

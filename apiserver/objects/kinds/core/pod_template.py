@@ -1,4 +1,4 @@
-"""PodTemplate (v1): a pod template that is stored by itself."""
+"""PodTemplate (v1): a pod template as a standalone object."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ RESOURCE = declare(
     table=table_of(
         NAME,
         *container_columns("template", priority=0),
-        column("Pod Labels", "template.metadata.labels", show=labels_text, text="The labels for the pod template."),
+        column(
+            "Pod Labels", "template.metadata.labels", show=labels_text, description="The labels for the pod template."
+        ),
     ),
     tracks_generation=True,
     returns_deleted=True,

@@ -1,10 +1,10 @@
 """Validates updates of pods.
 
-They can change images, set or shorten activeDeadlineSeconds, add tolerations and remove scheduling gates. Neither they nor writes
-to /status can change the mirror pod annotation or the AppArmor annotations.
-pod_subresources.py has the subresources that change other parts.
+An update can change images, set or shorten activeDeadlineSeconds, add tolerations and remove scheduling gates. Neither
+updates nor writes to /status can change the mirror pod annotation or the AppArmor annotations. pod_subresources.py has
+the subresources that change other fields.
 
-Source: Kubernetes pkg/apis/core/validation (ValidatePodUpdate).
+Upstream: pkg/apis/core/validation (ValidatePodUpdate).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
         if gate.get("name") not in gates:
             why = f"only deletion is allowed, but found new scheduling gate '{gate.get('name')}'"
             causes.append(forbidden(f"spec.schedulingGates[{index}].name", why))
-    rest = _without_changeable_fields(spec, before)
+    rest = _without_mutable_fields(spec, before)
     if gates:
         causes += _narrowed(rest, before)
     if rest != before:
@@ -77,8 +77,8 @@ def _without_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
     return frozenset(item for item in toleration.items() if item[0] != "tolerationSeconds")
 
 
-def _without_changeable_fields(new: Object, old: Object) -> Object:
-    """The new spec with the old values of all changeable fields. It equals the old spec if nothing else changed."""
+def _without_mutable_fields(new: Object, old: Object) -> Object:
+    """The new spec with the old values of all mutable fields. It equals the old spec if nothing else changed."""
     rest: Object = deep_copy(new)
     for name in _LISTS:
         for container, before in zip(rest.get(name) or (), old.get(name) or (), strict=True):

@@ -7,8 +7,8 @@ from apiserver.objects.kinds.apps import replica_set
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import not_negative
 from apiserver.objects.kinds.metadata import validate_labels
-from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_lasting_template
-from apiserver.objects.kinds.resource import ScalePaths, read_text
+from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
+from apiserver.objects.kinds.resource import ScalePaths, field_reader
 from apiserver.objects.kinds.tables import container_columns, labels_text, table_of, wide
 from apiserver.objects.kinds.workloads import labels_match, warn_of_template
 from apiserver.objects.meta import Object, check_long_name, label_selector_of, missing
@@ -40,7 +40,7 @@ def _validate(controller: Object) -> list[Cause]:
         return [*causes, missing("spec.template")]
     if selector:
         causes += labels_match(label_selector_of({"matchLabels": selector}), template)
-    return [*causes, *validate_lasting_template(template, "ReplicationController")]
+    return [*causes, *validate_long_running_template(template, "ReplicationController")]
 
 
 RESOURCE = declare(
@@ -51,7 +51,7 @@ RESOURCE = declare(
     scale=ScalePaths(selector="spec.selector"),
     orphans_dependents=True,
     check_name=check_long_name,
-    field_labels={"status.replicas": read_text("status", "replicas", default="0")},
+    field_labels={"status.replicas": field_reader("status", "replicas", default="0")},
     defaults=_default,
     prepare_create=replica_set.prepare_create,
     validate=_validate,

@@ -1,6 +1,6 @@
 """ResourceQuota (v1): how much of each resource the objects of a namespace may use together.
 
-Source: Kubernetes pkg/apis/core/validation.
+Upstream: pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import in_go
+from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.kinds.resource_lists import is_standard_for_quota, quota_resource_name, resource_list
 from apiserver.objects.kinds.strategy import default_spec, empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
@@ -38,7 +38,7 @@ def _validate(quota: Object) -> Causes:
         if all(scope in scopes for scope in pair):
             yield invalid("spec.scopes", scopes, "conflicting scopes")
     expressions = (spec.get("scopeSelector") or {}).get("matchExpressions") or ()
-    shown = [in_go(expression, scopeName="", operator="", values=None) for expression in expressions]
+    shown = [as_go_struct(expression, scopeName="", operator="", values=None) for expression in expressions]
     for expression in expressions:
         where = "spec.scopeSelector.matchExpressions"
         operator, values = expression.get("operator", ""), expression.get("values") or []
@@ -106,8 +106,8 @@ RESOURCE = declare(
     "v1 resourcequotas",
     table=table_of(
         NAME,
-        column("Request", "status", {}, show=_usage(of_limits=False), text=_REQUEST),
-        column("Limit", "status", {}, show=_usage(of_limits=True), text=_LIMIT),
+        column("Request", "status", {}, show=_usage(of_limits=False), description=_REQUEST),
+        column("Limit", "status", {}, show=_usage(of_limits=True), description=_LIMIT),
         AGE,
     ),
     returns_deleted=True,

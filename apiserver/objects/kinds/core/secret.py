@@ -2,7 +2,7 @@
 
 Secrets of the types that Kubernetes defines must have certain keys. `stringData` is never read: it is encoded into `data`.
 
-Source: Kubernetes pkg/apis/core/v1/conversion.go, pkg/apis/core/validation.
+Upstream: pkg/apis/core/v1/conversion.go, pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.core.config_map import MAX_DATA_BYTES, decoded_bytes, validate_immutable, validate_keys
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
-from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, invalid, missing, too_long
@@ -77,10 +77,10 @@ def _validate_update(secret: Object, old: Object) -> list[Cause]:
 
 
 def _warn(secret: Object, old: Object | None) -> list[str]:
-    """Whoever serves with a certificate and a key that do not match gets an error later."""
+    """Warns if the certificate and key of a TLS Secret do not match, because a server that uses them would fail later."""
     if secret.get("type") != _TLS:
         return []
-    from apiserver.objects.kinds.certificates.x509 import explain_pair  # loads much
+    from apiserver.objects.kinds.certificates.x509 import explain_pair  # slow to import
 
     data = secret.get("data") or {}
     certificates, key = (b64decode(data.get(name) or "").decode(errors="replace") for name in _REQUIRED_KEYS[_TLS])
@@ -91,7 +91,7 @@ def _warn(secret: Object, old: Object | None) -> list[str]:
 RESOURCE = declare(
     "v1 secrets",
     table=table_of(NAME, column("Type", "type"), column("Data", "data", show=len), AGE),
-    field_labels={"type": read_text("type")},
+    field_labels={"type": field_reader("type")},
     defaults=_default,
     validate=_validate,
     validate_update=_validate_update,

@@ -1,8 +1,8 @@
-"""Service (v1): one address for a set of pods.
+"""Service (v1): a stable virtual IP and DNS name for a set of pods.
 
-The registry allocates cluster addresses, their families and node ports. service_update.py has the rules for updates.
+The registry allocates cluster IPs, IP families and node ports. service_update.py has the rules for updates.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/service, pkg/printers.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/service, pkg/printers.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from apiserver.objects.kinds.core.service_update import (
     EXTERNAL_NAME,
     LOAD_BALANCER,
     NODE_PORT,
-    is_reached_from_outside,
+    is_externally_accessible,
     mirror_address,
     needs_health_port,
     prepare_update,
@@ -29,9 +29,9 @@ from apiserver.objects.kinds.load_balancers import (
 )
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
-from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import replace_status_with, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, labels_text, part, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, labels_text, nested, table_of, wide
 from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
@@ -66,7 +66,7 @@ def _default(service: Object) -> None:
     for entry in spec.get("ports") or ():
         set_missing(entry, "protocol", "TCP")
         set_missing(entry, "targetPort", entry.get("port", 0))
-    if is_reached_from_outside(spec):
+    if is_externally_accessible(spec):
         set_missing(spec, "externalTrafficPolicy", "Cluster")
     if spec["type"] == LOAD_BALANCER:
         spec.setdefault("allocateLoadBalancerNodePorts", True)
@@ -101,9 +101,9 @@ def _validate(service: Object) -> Causes:
     for index, address in enumerate(spec.get("externalIPs") or ()):
         yield from ip(address, f"spec.externalIPs[{index}]", special=False)
     yield from choice(kind, "spec.type", _TYPES)
-    yield from _repeated_ports(ports, kind)
+    yield from _duplicate_ports(ports, kind)
     yield from _load_balancer(spec, kind)
-    yield from _traffic(spec, kind)
+    yield from _traffic_policies(spec, kind)
 
 
 def _type(spec: Object, kind: str, ports: list[Object]) -> Causes:
@@ -140,7 +140,7 @@ def _ports(ports: list[Object]) -> Causes:
 _NO_PORT = {"Name": "", "Protocol": "", "AppProtocol": None, "Port": 0, "TargetPort": 0, "NodePort": 0}
 
 
-def _repeated_ports(ports: list[Object], kind: str) -> Causes:
+def _duplicate_ports(ports: list[Object], kind: str) -> Causes:
     if kind == CLUSTER_IP:
         why = "may not be used when `type` is 'ClusterIP'"
         yield from (
@@ -223,9 +223,9 @@ def _load_balancer(spec: Object, kind: str) -> list[Cause]:
     return causes + [forbidden(f"spec.{field}", why) for field in others if spec.get(field) is not None]
 
 
-def _traffic(spec: Object, kind: str) -> Causes:
+def _traffic_policies(spec: Object, kind: str) -> Causes:
     outside, inside = spec.get("externalTrafficPolicy", ""), spec.get("internalTrafficPolicy")
-    if is_reached_from_outside(spec):
+    if is_externally_accessible(spec):
         yield from choice(outside, "spec.externalTrafficPolicy", _TRAFFIC_POLICIES)
     elif outside:
         yield invalid("spec.externalTrafficPolicy", outside, "may only be set for externally-accessible services")
@@ -240,7 +240,7 @@ def _traffic(spec: Object, kind: str) -> Causes:
 
 def _validate_status(service: Object, old: Object) -> Causes:
     entries, path = load_balancer_entries(service), "status.loadBalancer.ingress"
-    if entries and part(service, "spec").get("type") != LOAD_BALANCER:
+    if entries and nested(service, "spec").get("type") != LOAD_BALANCER:
         yield forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
         return
     for index, entry in enumerate(entries):
@@ -278,7 +278,7 @@ def _port_text(entry: Object) -> str:
 
 
 def _external_address(service: Object) -> str:
-    spec = part(service, "spec")
+    spec = nested(service, "spec")
     given = spec.get("externalIPs") or []
     if spec.get("type") == EXTERNAL_NAME:
         return str(spec.get("externalName", ""))
@@ -301,7 +301,7 @@ RESOURCE = declare(
     ),
     create_on_update=True,
     returns_deleted=True,
-    field_labels={"spec.clusterIP": read_text("spec", "clusterIP"), "spec.type": read_text("spec", "type")},
+    field_labels={"spec.clusterIP": field_reader("spec", "clusterIP"), "spec.type": field_reader("spec", "type")},
     check_name=check_dns1123_label,
     defaults=_default,
     prepare_create=_prepare_create,

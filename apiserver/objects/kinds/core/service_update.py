@@ -1,9 +1,9 @@
-"""Updates of services: restores allocated values that the client left out, and validates changes.
+"""Service updates: restores allocated values that the client omitted, and validates changes.
 
-Clients such as `kubectl apply` leave out the addresses and ports that were allocated to the service. If the type changes, fields
-that the new type does not have are removed. clusterIP and clusterIPs[0] are always the same address.
+Clients such as `kubectl apply` omit the cluster IPs and node ports that were allocated to the service. If the type
+changes, fields that the new type does not have are removed. clusterIP and clusterIPs[0] are always the same address.
 
-Source: Kubernetes pkg/registry/core/service/strategy.go, pkg/apis/core/validation (ValidateServiceUpdate).
+Upstream: pkg/registry/core/service/strategy.go, pkg/apis/core/validation (ValidateServiceUpdate).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ def has_node_ports(spec: Object) -> bool:
     return spec.get("type") in (NODE_PORT, LOAD_BALANCER)
 
 
-def is_reached_from_outside(spec: Object) -> bool:
+def is_externally_accessible(spec: Object) -> bool:
     return has_node_ports(spec) or (spec.get("type") == CLUSTER_IP and bool(spec.get("externalIPs")))
 
 
@@ -55,7 +55,7 @@ def _drop_of_old_type(spec: Object, before: Object) -> None:
         if all(not port.get("nodePort") or port["nodePort"] in known for port in ports):
             for port in ports:
                 port.pop("nodePort", None)
-    if is_reached_from_outside(before) and not is_reached_from_outside(spec):
+    if is_externally_accessible(before) and not is_externally_accessible(spec):
         _drop_unchanged(spec, before, "externalTrafficPolicy")
     if needs_health_port(before) and not needs_health_port(spec):
         _drop_unchanged(spec, before, "healthCheckNodePort")
@@ -103,7 +103,7 @@ def mirror_address(spec: Object) -> None:
 
 
 def validate_update(service: Object, old: Object) -> Causes:
-    """The first address and the first family cannot change. A second one can be added and removed."""
+    """The primary cluster IP and IP family are immutable. A secondary one can be added and removed."""
     spec, before = service["spec"], old.get("spec") or {}
     if EXTERNAL_NAME in (spec.get("type"), before.get("type")) or (is_headless(spec) and is_headless(before)):
         return
@@ -123,5 +123,5 @@ def validate_update(service: Object, old: Object) -> Causes:
 
 
 def addresses_of(spec: Object) -> list[str]:
-    """The cluster addresses of a service. A client may have set only the old field."""
+    """The cluster IPs of a Service. A client may have set only the legacy field clusterIP."""
     return spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])

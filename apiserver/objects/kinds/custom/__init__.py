@@ -1,1 +1,4 @@
-"""Custom resources: the resources that a server serves for each CustomResourceDefinition."""
+"""Custom resources: decoding, defaulting, validation and tables for the resources that CRDs declare.
+
+Upstream: apiextensions-apiserver.
+"""

@@ -17,9 +17,9 @@ from apiserver.objects.meta.cel import (
     DYN,
     LIST,
     MAP,
+    CelType,
     Duration,
     StructType,
-    Type,
     escape_keyword,
     parse_span,
     parse_timestamp,
@@ -37,9 +37,9 @@ _UNITS = (
 _ACCESSIBLE = re.compile(r"[A-Za-z_.\-/][A-Za-z0-9_.\-/]*")
 _ESCAPES = (("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/", "__slash__"))
 MAX_REQUEST_BYTES = 3 * 1024 * 1024
-_NAME = Type("string", size=MAX_REQUEST_BYTES - 2)
-_KEY = Type("string", size=0)
-"""A key of a map: Kubernetes does not know its length, and estimates as if it had none."""
+_NAME = CelType("string", size=MAX_REQUEST_BYTES - 2)
+_KEY = CelType("string", size=0)
+"""The type of a map key. Kubernetes does not know its length, and estimates it as 0."""
 
 
 def escape(name: str) -> str | None:
@@ -90,31 +90,31 @@ def _map(value: dict[str, Any], schema: Schema, is_whole: bool) -> dict[str, Any
     return made
 
 
-def type_of(schema: Schema, *, is_whole: bool = False) -> Type:
+def type_of(schema: Schema, *, is_whole: bool = False) -> CelType:
     """The type of the values that `to_cel` returns. is_whole: whether it is the schema of a whole resource."""
     return _find_type(schema, is_whole) or DYN
 
 
-def _find_type(schema: Schema, is_whole: bool = False) -> Type | None:
-    """None for values of which the schema says nothing. Expressions cannot use them, nor other fields that are only preserved."""
+def _find_type(schema: Schema, is_whole: bool = False) -> CelType | None:
+    """None for values without a schema type. Expressions cannot use them, nor fields that are only preserved."""
     if schema.int_or_string or (schema.nullable and schema.type):
         return DYN
     if schema.type == "array":
         items = DYN if schema.items is None else _find_type(schema.items)
-        return None if items is None else Type(LIST, items, size=most_items(schema))
+        return None if items is None else CelType(LIST, items, size=max_items(schema))
     if schema.type == "object":
         return _type_of_object(schema, is_whole or schema.embedded)
     if schema.type == "string":
         name = _FORMATS[schema.format][0] if schema.format in _FORMATS else "string"
-        return Type(name, size=_most_bytes(schema)) if name in ("string", "bytes") else parse_type(name)
+        return CelType(name, size=_max_bytes(schema)) if name in ("string", "bytes") else parse_type(name)
     name = {"integer": "int", "number": "double", "boolean": "bool"}.get(schema.type, "")
     return parse_type(name) if name else None
 
 
-def _type_of_object(schema: Schema, is_whole: bool) -> Type | None:
+def _type_of_object(schema: Schema, is_whole: bool) -> CelType | None:
     if schema.allows_additional and not schema.properties and not is_whole:
         values = DYN if schema.additional is None else _find_type(schema.additional)
-        return None if values is None else Type(MAP, _KEY, values, size=most_items(schema))
+        return None if values is None else CelType(MAP, _KEY, values, size=max_items(schema))
     fields = {}
     for name, inner in schema.properties.items():
         escaped, type_ = escape(name), _find_type(inner)
@@ -126,20 +126,20 @@ def _type_of_object(schema: Schema, is_whole: bool) -> Type | None:
     return StructType("object", fields)
 
 
-# Sizes, for estimates of costs. Source: Kubernetes, apiserver/pkg/cel/common/schemas.go -------------------------------
+# Sizes, for estimates of costs. Upstream: apiserver/pkg/cel/common/schemas.go -------------------------------
 
 
-def most_items(schema: Schema) -> int:
-    """How many items or properties a value has at most, given the largest size of a request."""
+def max_items(schema: Schema) -> int:
+    """The maximum number of items or properties of a value, given the request size limit."""
     if schema.type == "array":
-        least = 2 if schema.items is None else least_bytes(schema.items)
+        least = 2 if schema.items is None else min_json_bytes(schema.items)
         return (MAX_REQUEST_BYTES - 2) // (least + 1) if schema.max_items is None else int(schema.max_items)
-    least = 2 if schema.additional is None else least_bytes(schema.additional)
+    least = 2 if schema.additional is None else min_json_bytes(schema.additional)
     return (MAX_REQUEST_BYTES - 2) // (least + 6) if schema.max_properties is None else int(schema.max_properties)
 
 
-def _most_bytes(schema: Schema) -> int:
-    """How many bytes a string has at most. A character has up to four."""
+def _max_bytes(schema: Schema) -> int:
+    """The maximum size of a string in bytes. A character has up to four."""
     if schema.max_length is not None:
         return int(schema.max_length) * 4
     if schema.enum:
@@ -147,13 +147,13 @@ def _most_bytes(schema: Schema) -> int:
     return MAX_REQUEST_BYTES - 2
 
 
-def least_bytes(schema: Schema) -> int:
-    """How many bytes a value has at least as JSON."""
+def min_json_bytes(schema: Schema) -> int:
+    """The minimum size of a value as JSON, in bytes."""
     if schema.type != "object":
         return {"integer": 1, "number": 1, "boolean": 4}.get(schema.type, 2)
     needed = (name for name in schema.required if name in schema.properties)
     fields = [(name, schema.properties[name]) for name in needed]
-    return 2 + sum(len(name) + 4 + least_bytes(inner) for name, inner in fields if not inner.has_default)
+    return 2 + sum(len(name) + 4 + min_json_bytes(inner) for name, inner in fields if not inner.has_default)
 
 
 def _to_timestamp(text: str) -> Any:

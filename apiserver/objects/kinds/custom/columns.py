@@ -1,4 +1,4 @@
-"""The columns of custom resources in `kubectl get`: the name, and additionalPrinterColumns or else the age."""
+"""Printer columns of custom resources for `kubectl get`: the name, then additionalPrinterColumns or the age."""
 
 from __future__ import annotations
 
@@ -17,21 +17,23 @@ _ONLY_AGE = table_of(NAME, Cell(Column("Age", "date", description=AGE.column.des
 
 
 def custom_table(declared: list[Object]) -> Table:
-    """Without the first column whose path is invalid, and those after it, as in Kubernetes."""
+    """Builds the table. As in Kubernetes, it omits the first column with an invalid path and all after it."""
     if not declared:
         return _ONLY_AGE
     columns = []
     with contextlib.suppress(PathError):
-        for definition in declared:
-            columns.append(_column(definition))
+        for printer_column in declared:
+            columns.append(_column(printer_column))
     return table_of(NAME, *columns)
 
 
-def _column(definition: Object) -> Cell:
+def _column(printer_column: Object) -> Cell:
     """Raises PathError."""
-    path, kind = definition["jsonPath"], definition.get("type", "string")
-    description = definition.get("description") or f"Custom resource definition column (in JSONPath format): {path}"
-    column = Column(definition["name"], kind, definition.get("format", ""), description, definition.get("priority", 0))
+    path, kind = printer_column["jsonPath"], printer_column.get("type", "string")
+    description = printer_column.get("description") or f"Custom resource definition column (in JSONPath format): {path}"
+    column = Column(
+        printer_column["name"], kind, printer_column.get("format", ""), description, printer_column.get("priority", 0)
+    )
     find = compile_path(path)
 
     def cell(obj: Object, now: float) -> Any:

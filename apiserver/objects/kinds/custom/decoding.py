@@ -1,4 +1,4 @@
-"""Decodes custom resources: drops unknown fields, and decodes apiVersion, kind and metadata like those of all objects.
+"""Decodes custom resources: prunes unknown fields, and decodes apiVersion, kind and metadata as for any object.
 
 The same is done for embedded objects, which a schema marks with x-kubernetes-embedded-resource.
 """

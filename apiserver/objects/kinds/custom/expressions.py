@@ -1,9 +1,9 @@
-"""Evaluates the validation rules of custom resources (x-kubernetes-validations), which are written in CEL.
+"""Evaluates the CEL validation rules of custom resources (x-kubernetes-validations).
 
-`self` is the value that the rule belongs to. Rules that use `oldSelf` (transition rules) are evaluated only on updates, or, with
-optionalOldSelf, always. Other rules are skipped if the value did not change, so that an old invalid value can stay.
+`self` is the value that the rule belongs to. Rules that use `oldSelf` (transition rules) are evaluated only on updates,
+or, with optionalOldSelf, always. Other rules are skipped if the value did not change (ratcheting).
 
-Source of texts and limits: Kubernetes, apiextensions-apiserver/pkg/apiserver/schema/cel.
+Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from apiserver.objects.meta.cel import (
     NONE,
     OPTIONAL,
     Budget,
+    CelType,
     CompileError,
     CostError,
     EvaluationError,
     Optional,
     Program,
-    Type,
     compile_expression,
 )
 from apiserver.objects.meta.structural import Schema, field_path, has_rules, key_of, same
@@ -32,7 +32,7 @@ _NO_BUDGET = "validation failed due to running out of cost budget, no further va
 MAX_MESSAGE = 5_120
 
 _OLD_SELF = re.compile(r"\boldSelf\b")
-# A string literal. One that does not end extends to the end of the rule.
+# A string literal. An unterminated one extends to the end of the rule.
 _TEXT = re.compile(r"\"(?:[^\"\\]|\\.)*+\"?|'(?:[^'\\]|\\.)*+'?")
 
 
@@ -41,7 +41,7 @@ class ValidationRule:
 
     __slots__ = ("fields", "is_optional", "message", "program", "reason", "message_program", "text", "uses_old")
 
-    def __init__(self, source: Object, itself: Type) -> None:
+    def __init__(self, source: Object, itself: CelType) -> None:
         """itself: the type of `self`."""
         self.text: str = source.get("rule") or ""
         self.message = (source.get("message") or "").strip()
@@ -55,7 +55,7 @@ class ValidationRule:
 
     @property
     def is_quick(self) -> bool:
-        """Whether it takes little time, even for large objects."""
+        """Whether the rule is cheap to evaluate, even for large objects."""
         return all(program is None or program.is_quick for program in (self.program, self.message_program))
 
 
@@ -143,12 +143,12 @@ def _children(schema: Schema) -> list[tuple[str, Schema]]:
     return found
 
 
-def rule_types(itself: Type, *, is_optional: bool) -> dict[str, Type]:
+def rule_types(itself: CelType, *, is_optional: bool) -> dict[str, CelType]:
     """The types of the variables of a rule. itself: of `self`. is_optional: optionalOldSelf."""
-    return {"self": itself, "oldSelf": Type(OPTIONAL, itself) if is_optional else itself}
+    return {"self": itself, "oldSelf": CelType(OPTIONAL, itself) if is_optional else itself}
 
 
-def _try_compile(text: str, itself: Type, *, is_optional: bool) -> Program | None:
+def _try_compile(text: str, itself: CelType, *, is_optional: bool) -> Program | None:
     try:
         return compile_expression(text, rule_types(itself, is_optional=is_optional))
     except CompileError:

@@ -1,8 +1,8 @@
-"""Creates the resources of a CustomResourceDefinition, one for each version that it serves.
+"""Builds the resources of a CRD, one for each served version.
 
-They are views of one hub, whose objects are stored as they were written. Each view has the rules of its version: it drops unknown
-fields, sets defaults and validates by its schema. The conversion between versions changes only apiVersion, unless the definition
-has a conversion webhook (registry/conversion.py).
+They are views of one hub, whose objects are stored as they were written. Each view prunes, defaults and validates by
+the schema of its version. Conversion between versions changes only apiVersion, unless the CRD has a conversion webhook
+(registry/conversion.py).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from apiserver.objects.kinds.custom.decoding import (
     validate_embedded,
 )
 from apiserver.objects.kinds.metadata import validate_metadata, validate_metadata_update, warn_of_finalizers
-from apiserver.objects.kinds.resource import ALL_VERBS, Hub, Resource, ScalePaths, Subresource
+from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource, ScalePaths, Subresource
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import (
     LARGE_BYTES,
@@ -58,7 +58,7 @@ _GO_TYPES = {
     dict: "map[string]interface {}",
 }  # fmt: skip
 LIGHT_PATTERN = 32
-"""A pattern with so many instructions is matched as fast as JSON is decoded."""
+"""A regular expression with this many instructions is matched as fast as JSON is decoded."""
 # As in Kubernetes, rules are not evaluated if there are errors of these types.
 _BLOCKING = (
     "FieldValueNotSupported",
@@ -70,9 +70,9 @@ _BLOCKING = (
 _UNCHECKED = "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation"  # noqa: E501
 
 
-def declare_custom(definition: Object) -> list[Resource]:
-    """The resources of the served versions, the preferred one first. The definition must be valid and have acceptedNames."""
-    spec, names = definition["spec"], definition["status"]["acceptedNames"]
+def declare_custom(crd: Object) -> list[Resource]:
+    """The resources of the served versions, the preferred one first. The CRD must be valid and have acceptedNames."""
+    spec, names = crd["spec"], crd["status"]["acceptedNames"]
     group, plural = spec["group"], names["plural"]
     versions = sorted(spec["versions"], key=lambda version: version_order(version["name"]))
     storage = next(version["name"] for version in versions if version.get("storage"))
@@ -98,7 +98,7 @@ def declare_custom(definition: Object) -> list[Resource]:
 
 
 def as_terminating(resources: list[Resource]) -> list[Resource]:
-    """The same resources, which reject new objects. They have the same hub, so watches continue."""
+    """The same resources for a terminating CRD: they reject creates. They keep their hub, so watches continue."""
     return [replace(resource, is_terminating=True) for resource in resources]
 
 
@@ -135,13 +135,13 @@ def _declare_version(spec: Object, version: Object, hub: Resource, facts: dict[s
         field_labels=_field_labels(version.get("selectableFields") or [], rules),
         own_type=lambda: rules.type,
         openapi_schema=rules.source,
-        hub=Hub(hub, rules.to_hub, rules.from_hub, has_own_rules=True),
+        hub=HubConversion(hub, rules.to_hub, rules.from_hub, has_own_rules=True),
         **facts,
     )
 
 
 class VersionRules:
-    """The hooks of one version. Its schema is parsed when it is first needed: a server may have hundreds of definitions."""
+    """The hooks of one CRD version. Its schema is parsed lazily, because a server may have hundreds of CRDs."""
 
     def __init__(
         self, version: Object, hub: Resource, namespaced: bool, has_status: bool, *, needs_webhook: bool
@@ -168,7 +168,7 @@ class VersionRules:
 
     @cached_property
     def expressions(self) -> Any:
-        """The rules in CEL; None if there are none. Their compiler is imported here, because most definitions have none."""
+        """The CEL rules; None if there are none. The compiler is imported here, because most CRDs have none."""
         if not has_rules(self.schema):
             return None
         from apiserver.objects.kinds.custom.expressions import compile_rules
@@ -300,7 +300,7 @@ def _field_labels(fields: list[Object], rules: VersionRules) -> dict[str, Callab
 
 
 def _label(path: tuple[str, ...], rules: VersionRules) -> Callable[[Object], str]:
-    """Reads a field as text for field selectors. Stored objects may lack defaults that were added to the schema later."""
+    """Reads a field as a string for field selectors. Stored objects may lack defaults that were added to the schema later."""
 
     def read(obj: Object) -> str:
         value = find_field(obj, path)

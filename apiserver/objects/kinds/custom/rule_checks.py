@@ -1,9 +1,9 @@
-"""Checks the CEL rules of a CustomResourceDefinition: their types, and their highest possible cost.
+"""Checks the CEL validation rules of a CRD: their types, and their estimated worst-case cost.
 
 The cost is estimated from maxLength, maxItems and maxProperties or, if these are missing, from the largest request (3 MiB). A
 rule below a list or map is evaluated for each of its values.
 
-Source of texts and limits: Kubernetes, apiextensions-apiserver/pkg/apis/apiextensions/validation.
+Upstream: apiextensions-apiserver/pkg/apis/apiextensions/validation.
 """
 
 from __future__ import annotations
@@ -11,21 +11,21 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.custom.cel_values import MAX_REQUEST_BYTES, least_bytes, type_of
+from apiserver.objects.kinds.custom.cel_values import MAX_REQUEST_BYTES, min_json_bytes, type_of
 from apiserver.objects.kinds.custom.expressions import rule_types, uses_old_self
-from apiserver.objects.kinds.fields import in_go
+from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.meta import Object, at, child, forbidden, invalid
-from apiserver.objects.meta.cel import CompileError, Type, check_types, estimate_cost
+from apiserver.objects.meta.cel import CelType, CompileError, check_types, estimate_cost
 from apiserver.objects.meta.structural import Schema, field_path, has_rules
 
 MAX_RULE = 10_000
-"""The length of a rule in characters."""
+"""The maximum length of a rule in characters."""
 MAX_COST = 10_000_000
-"""The cost of one rule, for all values that one object can have."""
+"""The cost limit of one rule, over all values that one object can have."""
 MAX_SCHEMA_COST = 100_000_000
-"""The cost of all rules of a schema."""
+"""The cost limit of all rules of a schema."""
 _NAMED = 4
-"""If all rules together cost too much, so many of the most expensive ones are reported."""
+"""How many of the most expensive rules are reported when the total cost exceeds the limit."""
 
 _ADVICE = (
     "try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are "
@@ -33,8 +33,8 @@ _ADVICE = (
 )
 
 
-class _Place(NamedTuple):
-    """A part of the schema. number: how many values an object can have here; None: as many as fit into a request.
+class _Location(NamedTuple):
+    """A location in the schema. number: the maximum cardinality there; None: limited only by the request size.
 
     is_correlatable: whether the old value for a value can be found. is_whole: whether it is the schema of a whole resource.
     """
@@ -48,7 +48,7 @@ class _Place(NamedTuple):
 def check_expressions(schema: Schema, path: str) -> list[Cause]:
     """Checks the rules of the schema at `path`."""
     costs: list[tuple[float, str]] = []
-    causes = _check(schema, _Place(path, is_whole=True), costs)
+    causes = _check(schema, _Location(path, is_whole=True), costs)
     total = sum(cost for cost, _ in costs)
     if total > MAX_SCHEMA_COST:
         why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
@@ -59,8 +59,8 @@ def check_expressions(schema: Schema, path: str) -> list[Cause]:
     return causes
 
 
-def _check(schema: Schema, place: _Place, costs: list[tuple[float, str]]) -> list[Cause]:
-    """costs: (cost, path) of each rule is added to it."""
+def _check(schema: Schema, place: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
+    """Appends (cost, path) of each rule to `costs`."""
     if not has_rules(schema):
         return []
     causes: list[Cause] = []
@@ -77,7 +77,7 @@ def _check(schema: Schema, place: _Place, costs: list[tuple[float, str]]) -> lis
         causes += _check(schema.additional, below, costs)
     if schema.items is not None:
         by_key = place.is_correlatable and schema.list_type == "map"
-        causes += _check(schema.items, _Place(child(path, "items"), number, by_key), costs)
+        causes += _check(schema.items, _Location(child(path, "items"), number, by_key), costs)
     return causes
 
 
@@ -90,7 +90,7 @@ _GO_FIELDS = {
 }  # fmt: skip
 
 
-def _check_rule(source: Object, schema: Schema, place: _Place, costs: list[tuple[float, str]]) -> list[Cause]:
+def _check_rule(source: Object, schema: Schema, place: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
     text, path = source.get("rule") or "", place.path
     if not text.strip():
         return []
@@ -98,21 +98,21 @@ def _check_rule(source: Object, schema: Schema, place: _Place, costs: list[tuple
     where = child(path, "rule")
     problem, cost = _examine(text, itself, source, wanted="bool")
     if problem:
-        causes.append(invalid(where, in_go(source, **_GO_FIELDS), problem))
+        causes.append(invalid(where, as_go_struct(source, **_GO_FIELDS), problem))
     elif uses_old_self(text) and not place.is_correlatable:
         why = "oldSelf cannot be used on the uncorrelatable portion of the schema within an atomic list"
         causes.append(invalid(where, text, why))
     elif source.get("optionalOldSelf") is not None and not uses_old_self(text):
         why = "may not be set if oldSelf is not used in rule"
         causes.append(invalid(child(path, "optionalOldSelf"), source["optionalOldSelf"], why))
-    cost *= MAX_REQUEST_BYTES // (least_bytes(schema) + 1) if place.number is None else place.number
+    cost *= MAX_REQUEST_BYTES // (min_json_bytes(schema) + 1) if place.number is None else place.number
     causes += _check_cost("estimated rule cost", where, cost, costs)
     expression = source.get("messageExpression") or ""
     if expression.strip():
         where = child(path, "messageExpression")
         problem, cost = _examine(expression, itself, source, wanted="string")
         if problem:
-            causes.append(invalid(where, in_go(source, **_GO_FIELDS), problem))
+            causes.append(invalid(where, as_go_struct(source, **_GO_FIELDS), problem))
         causes += _check_cost("estimated messageExpression cost", where, cost, costs)
     if source.get("fieldPath"):
         fields = field_path(source["fieldPath"])
@@ -125,8 +125,8 @@ def _check_rule(source: Object, schema: Schema, place: _Place, costs: list[tuple
     return causes
 
 
-def _examine(text: str, itself: Type, source: Object, *, wanted: str) -> tuple[str, float]:
-    """(problem of an expression or "", its highest cost for one value)"""
+def _examine(text: str, itself: CelType, source: Object, *, wanted: str) -> tuple[str, float]:
+    """Returns the error of an expression or "", and its worst-case cost for one value."""
     if len(text) > MAX_RULE:
         return f"may not be longer than {MAX_RULE} characters", 0
     try:

@@ -1,1 +1,1 @@
-"""The kinds of resource.k8s.io: devices of nodes, claims for them, and taints."""
+"""resource.k8s.io/v1: the kinds of Dynamic Resource Allocation (DRA)."""

@@ -1,6 +1,6 @@
-"""The spec of ResourceClaims, which ResourceClaimTemplates have, too: requests for devices, constraints and configuration.
+"""Defaults and validation of a ResourceClaimSpec: device requests, constraints and configuration.
 
-Source: Kubernetes pkg/apis/resource/v1/defaults.go, pkg/apis/resource/validation.
+Upstream: pkg/apis/resource/v1/defaults.go, pkg/apis/resource/validation.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _ONE_OF = "exactly one of `exactly` or `firstAvailable` is required"
 _NO_REQUEST = "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'"
 
 RequestNames = dict[str, set[str]]
-"""The names of a claim's requests, each with those of its alternatives."""
+"""The request names of a ResourceClaim, each with the names of its subrequests."""
 
 
-def _wishes(spec: Object) -> Iterator[Object]:
-    """What is requested: `exactly`, and each alternative in `firstAvailable`."""
+def _device_requests(spec: Object) -> Iterator[Object]:
+    """Yields each exact request (`exactly`) and each subrequest (`firstAvailable`)."""
     for request in (spec.get("devices") or {}).get("requests") or ():
         if request.get("exactly") is not None:
             yield request["exactly"]
@@ -45,17 +45,17 @@ def _wishes(spec: Object) -> Iterator[Object]:
 
 def default_claim(spec: Object) -> None:
     spec.setdefault("devices", {}).setdefault("requests", None)
-    for wish in _wishes(spec):
-        if not wish.get("allocationMode"):
-            wish["allocationMode"] = "ExactCount"
-        if wish["allocationMode"] == "ExactCount" and not wish.get("count"):
-            wish["count"] = 1
-        default_tolerations(wish)
+    for device_request in _device_requests(spec):
+        if not device_request.get("allocationMode"):
+            device_request["allocationMode"] = "ExactCount"
+        if device_request["allocationMode"] == "ExactCount" and not device_request.get("count"):
+            device_request["count"] = 1
+        default_tolerations(device_request)
 
 
 def claim_effort(spec: Object) -> int:
     """See `Resource.effort`."""
-    return COMPILE_WEIGHT * selectors_size(_wishes(spec))
+    return COMPILE_WEIGHT * selectors_size(_device_requests(spec))
 
 
 def request_names(spec: Object) -> RequestNames:
@@ -77,7 +77,7 @@ def validate_claim(spec: Object, path: str) -> list[Cause]:
         why = 'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set'
         yield missing(place, why)
 
-    if selectors_size(_wishes(spec)) > MAX_SELECTORS_CHARS:
+    if selectors_size(_device_requests(spec)) > MAX_SELECTORS_CHARS:
         return [too_long(f"{where}.requests", MAX_SELECTORS_CHARS)]
     causes = bounded(devices.get("requests"), f"{where}.requests", MAX_REQUESTS, _request, _name)
     causes += bounded(devices.get("constraints"), f"{where}.constraints", MAX_CONSTRAINTS, constraint)
@@ -85,7 +85,7 @@ def validate_claim(spec: Object, path: str) -> list[Cause]:
 
 
 def configurations(items: list[Object] | None, path: str, names: RequestNames, limit: int) -> list[Cause]:
-    """Configuration for the devices of some requests."""
+    """Validates device configurations, which may refer to requests."""
 
     def check(item: Object, place: str) -> list[Cause]:
         return references(item.get("requests"), f"{place}.requests", names) + configuration(item, place)
@@ -94,12 +94,12 @@ def configurations(items: list[Object] | None, path: str, names: RequestNames, l
 
 
 def references(items: list[str] | None, path: str, names: RequestNames) -> list[Cause]:
-    """Names of requests, each once."""
+    """Validates a list of unique request names."""
     return bounded(items, path, MAX_REQUESTS, lambda name, at: reference(name, at, names), lambda name: name)
 
 
 def reference(name: str, path: str, names: RequestNames) -> list[Cause]:
-    """The name of a request, or of one and one of its alternatives: "gpu/large"."""
+    """Validates the name of a request, or of a request and a subrequest: "gpu/large"."""
     request, *alternatives = parts = name.split("/")
     if len(parts) > 2:
         return [invalid(path, name, _NO_REQUEST)]
@@ -120,20 +120,20 @@ def _request(request: Object, path: str) -> list[Cause]:
     if exactly is not None and alternatives:
         return [*causes, invalid(path, None, f"{_ONE_OF}, but multiple fields are set")]
     if exactly is not None:
-        return causes + _wish(exactly, f"{path}.exactly")
+        return causes + _device_request(exactly, f"{path}.exactly")
     if alternatives:
-        return causes + bounded(alternatives, f"{path}.firstAvailable", MAX_ALTERNATIVES, _alternative, _name)
+        return causes + bounded(alternatives, f"{path}.firstAvailable", MAX_ALTERNATIVES, _subrequest, _name)
     return [*causes, missing(path, _ONE_OF)]
 
 
-def _alternative(wish: Object, path: str) -> list[Cause]:
-    return dns_label(_name(wish), f"{path}.name") + _wish(wish, path)
+def _subrequest(device_request: Object, path: str) -> list[Cause]:
+    return dns_label(_name(device_request), f"{path}.name") + _device_request(device_request, path)
 
 
-def _wish(wish: Object, path: str) -> list[Cause]:
-    causes = needs(wish.get("deviceClassName", ""), f"{path}.deviceClassName", check_dns1123_subdomain)
-    causes += selectors(wish.get("selectors"), f"{path}.selectors")
-    mode, count = wish.get("allocationMode", ""), wish.get("count", 0)
+def _device_request(device_request: Object, path: str) -> list[Cause]:
+    causes = needs(device_request.get("deviceClassName", ""), f"{path}.deviceClassName", check_dns1123_subdomain)
+    causes += selectors(device_request.get("selectors"), f"{path}.selectors")
+    mode, count = device_request.get("allocationMode", ""), device_request.get("count", 0)
     if mode == "All":
         if count:
             causes.append(invalid(f"{path}.count", count, "must not be specified when allocationMode is 'All'"))
@@ -142,8 +142,8 @@ def _wish(wish: Object, path: str) -> list[Cause]:
             causes.append(invalid(f"{path}.count", count, POSITIVE))
     else:
         causes.append(not_supported(f"{path}.allocationMode", mode, ("All", "ExactCount")))
-    causes += each(wish.get("tolerations"), f"{path}.tolerations", toleration)
-    return causes + capacity_names((wish.get("capacity") or {}).get("requests"), f"{path}.capacity.requests")
+    causes += each(device_request.get("tolerations"), f"{path}.tolerations", toleration)
+    return causes + capacity_names((device_request.get("capacity") or {}).get("requests"), f"{path}.capacity.requests")
 
 
 def capacity_names(amounts: Object | None, path: str) -> list[Cause]:

@@ -1,9 +1,9 @@
-"""The devices of a ResourceSlice: attributes, capacities, taints, and the shared counters that they consume.
+"""Validates the devices of a ResourceSlice: attributes, capacities, taints and consumed counters.
 
-A device that several claims can use at the same time has capacities of which each claim takes a part. A request policy says
-which parts are possible.
+A device that allows multiple allocations has consumable capacities, of which each ResourceClaim takes a share. A
+request policy says which shares are valid.
 
-Source: Kubernetes pkg/apis/resource/validation.
+Upstream: pkg/apis/resource/validation.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ def counters(found: Object | None, path: str) -> list[Cause]:
 
 
 def _request_policy(policy: Object, capacity: Decimal, shown: str, path: str) -> list[Cause]:
-    """capacity, shown: what the device has, as a number and as text."""
+    """capacity, shown: the device's capacity, as a number and as a string."""
     values, limits, default = policy.get("validValues"), policy.get("validRange"), policy.get("default")
     if not values and limits is None:
         return []
@@ -152,7 +152,7 @@ def _range(limits: Object, default: str, capacity: Decimal, shown: str, path: st
 
 
 def _step(amounts: dict[str, Decimal], texts: dict[str, str], capacity: Decimal, shown: str, path: str) -> list[Cause]:
-    """The default and the maximum must be the minimum and a number of steps."""
+    """The default and the maximum must be the minimum plus a whole number of steps."""
     least, step = amounts["min"], amounts["step"]
     if step <= 0:
         return [invalid(f"{path}.step", texts["step"], POSITIVE)]

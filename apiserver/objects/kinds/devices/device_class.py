@@ -1,6 +1,6 @@
-"""DeviceClass (resource.k8s.io/v1): devices that claims and extended resources can request by one name.
+"""DeviceClass (resource.k8s.io/v1): a class of devices that ResourceClaims and extended resources can request.
 
-Source: Kubernetes pkg/apis/resource/validation.
+Upstream: pkg/apis/resource/validation.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from apiserver.objects.kinds.devices.rules import (
 )
 from apiserver.objects.kinds.resource_lists import is_extended_name
 from apiserver.objects.kinds.strategy import default_spec
-from apiserver.objects.kinds.tables import ONLY_AGE, part
+from apiserver.objects.kinds.tables import ONLY_AGE, nested
 from apiserver.objects.meta import Object, check_long_name, invalid, too_long
 
 
 def _validate(device_class: Object) -> list[Cause]:
-    spec = part(device_class, "spec")
+    spec = nested(device_class, "spec")
     if selectors_size([spec]) > MAX_SELECTORS_CHARS:
         return [too_long("spec.selectors", MAX_SELECTORS_CHARS)]
     causes = selectors(spec.get("selectors"), "spec.selectors")
@@ -41,5 +41,5 @@ RESOURCE = declare(
     check_name=check_long_name,
     defaults=default_spec,
     validate=_validate,
-    effort=lambda device_class: COMPILE_WEIGHT * selectors_size([part(device_class, "spec")]),
+    effort=lambda device_class: COMPILE_WEIGHT * selectors_size([nested(device_class, "spec")]),
 )

@@ -1,6 +1,6 @@
 """DeviceTaintRule (resource.k8s.io/v1): adds a taint to all devices that it selects.
 
-Source: Kubernetes pkg/apis/resource/validation, pkg/registry/resource/devicetaintrule.
+Upstream: pkg/apis/resource/validation, pkg/registry/resource/devicetaintrule.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.rules import pool_name, taint
 from apiserver.objects.kinds.fields import conditions, csi_driver, dns_label, too_many
 from apiserver.objects.kinds.strategy import default_fields, empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, part, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of
 from apiserver.objects.meta import Column, Object, age, find_field
 
 MAX_CONDITIONS = 8
@@ -19,19 +19,19 @@ _SELECTED = (("driver", csi_driver), ("pool", pool_name), ("device", dns_label))
 
 
 def _validate(rule: Object) -> list[Cause]:
-    spec = part(rule, "spec")
-    selector = part(spec, "deviceSelector")
+    spec = nested(rule, "spec")
+    selector = nested(spec, "deviceSelector")
     causes = [
         cause
         for field, check in _SELECTED
         if selector.get(field) is not None
         for cause in check(selector[field], f"spec.deviceSelector.{field}")
     ]
-    return causes + taint(part(spec, "taint"), "spec.taint")
+    return causes + taint(nested(spec, "taint"), "spec.taint")
 
 
 def _validate_status(rule: Object, old: Object) -> Causes:
-    found = part(rule, "status").get("conditions") or []
+    found = nested(rule, "status").get("conditions") or []
     yield from conditions(found, "status.conditions")
     if len(found) > MAX_CONDITIONS:
         yield too_many("status.conditions", len(found), MAX_CONDITIONS)
@@ -39,7 +39,7 @@ def _validate_status(rule: Object, old: Object) -> Causes:
 
 def _stamp(rule: Object, old: Object | None, now: str) -> None:
     """Sets the time of the last change of the effect, unless the client has set it."""
-    added, before = rule["spec"]["taint"], part(part(old or {}, "spec"), "taint")
+    added, before = rule["spec"]["taint"], nested(nested(old or {}, "spec"), "taint")
     is_changed = added.get("effect") != before.get("effect")
     if "timeAdded" not in added or (is_changed and added["timeAdded"] == before.get("timeAdded")):
         added["timeAdded"] = now

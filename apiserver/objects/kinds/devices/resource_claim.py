@@ -1,8 +1,8 @@
-"""ResourceClaim (resource.k8s.io/v1): devices that pods need, and which ones were allocated.
+"""ResourceClaim (resource.k8s.io/v1): a request for devices, and their allocation.
 
 The scheduler writes `status.allocation` and `status.reservedFor`, drivers write `status.devices`.
 
-Source: Kubernetes pkg/apis/resource/validation, pkg/registry/resource/resourceclaim.
+Upstream: pkg/apis/resource/validation, pkg/registry/resource/resourceclaim.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.selectors import node_selector
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, column, part, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_cidr, too_long
 from apiserver.objects.placement import claim_devices
 
@@ -72,9 +72,9 @@ def device_id(device: Object) -> str:
 
 
 def _prepare_status_update(claim: Object, old: Object) -> None:
-    """Also removes the status of devices that are no longer allocated: the scheduler need not know it."""
+    """Also removes the status of deallocated devices, so that the scheduler does not have to."""
     replace_only_status(claim, old)
-    status = part(claim, "status")
+    status = nested(claim, "status")
     if status.get("devices"):
         freed = set(map(device_id, claim_devices(old))).difference(map(device_id, claim_devices(claim)))
         status["devices"] = [device for device in status["devices"] if device_id(device) not in freed]
@@ -86,7 +86,7 @@ def _prepare_status_update(claim: Object, old: Object) -> None:
 
 
 def _validate_status(claim: Object, old: Object) -> list[Cause]:
-    status, before = part(claim, "status"), part(old, "status")
+    status, before = nested(claim, "status"), nested(old, "status")
     allocation, reserved = status.get("allocation"), status.get("reservedFor") or []
     path = "status.reservedFor"
     causes = bounded(reserved, path, MAX_RESERVATIONS, _user, lambda user: user.get("uid", ""))
@@ -105,7 +105,7 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
         return causes
     if before.get("allocation") is not None:
         return causes + unchanged(allocation, "status.allocation", before["allocation"])
-    return causes + _allocation(allocation, "status.allocation", request_names(part(claim, "spec")))
+    return causes + _allocation(allocation, "status.allocation", request_names(nested(claim, "spec")))
 
 
 def _user(user: Object, path: str) -> list[Cause]:
@@ -113,7 +113,7 @@ def _user(user: Object, path: str) -> list[Cause]:
 
 
 def _allocation(allocation: Object, path: str, names: RequestNames) -> list[Cause]:
-    devices = part(allocation, "devices")
+    devices = nested(allocation, "devices")
 
     def result(item: Object, place: str) -> Causes:
         yield from reference(item.get("request", ""), f"{place}.request", names)
@@ -176,7 +176,7 @@ def _network(data: Object, path: str) -> list[Cause]:
 
 
 def _interface_address(text: str, path: str) -> list[Cause]:
-    """An IP address with the length of its subnet: 10.9.8.7/24."""
+    """Validates an IP address with a prefix length: 10.9.8.7/24."""
     try:
         address = parse_cidr(text)
     except ValueError:
@@ -188,7 +188,7 @@ def _interface_address(text: str, path: str) -> list[Cause]:
 
 
 def _state(claim: Object) -> str:
-    status, is_deleted = part(claim, "status"), bool(claim["metadata"].get("deletionTimestamp"))
+    status, is_deleted = nested(claim, "status"), bool(claim["metadata"].get("deletionTimestamp"))
     states = ["deleted"] if is_deleted else []
     if status.get("allocation") is not None:
         states += ["allocated", "reserved"] if status.get("reservedFor") else ["allocated"]
@@ -204,8 +204,8 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=empty_status,
     prepare_status_update=_prepare_status_update,
-    validate=lambda claim: validate_claim(part(claim, "spec"), "spec"),
+    validate=lambda claim: validate_claim(nested(claim, "spec"), "spec"),
     validate_update=never_change("spec"),
     validate_status=_validate_status,
-    effort=lambda claim: claim_effort(part(claim, "spec")),
+    effort=lambda claim: claim_effort(nested(claim, "spec")),
 )

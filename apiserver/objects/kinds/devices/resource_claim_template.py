@@ -1,6 +1,6 @@
-"""ResourceClaimTemplate (resource.k8s.io/v1): a controller makes a ResourceClaim from it for each pod.
+"""ResourceClaimTemplate (resource.k8s.io/v1): the template from which each pod gets its own ResourceClaim.
 
-Source: Kubernetes pkg/apis/resource/validation.
+Upstream: pkg/apis/resource/validation.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.claim_spec import claim_effort, default_claim, validate_claim
 from apiserver.objects.kinds.fields import never_change
 from apiserver.objects.kinds.metadata import validate_template_metadata
-from apiserver.objects.kinds.tables import ONLY_AGE, part
+from apiserver.objects.kinds.tables import ONLY_AGE, nested
 from apiserver.objects.meta import Object
 
 
@@ -21,9 +21,9 @@ def _default(template: Object) -> None:
 
 
 def _validate(template: Object) -> list[Cause]:
-    spec = part(template, "spec")
-    return validate_template_metadata(part(spec, "metadata"), "spec.metadata") + validate_claim(
-        part(spec, "spec"), "spec.spec"
+    spec = nested(template, "spec")
+    return validate_template_metadata(nested(spec, "metadata"), "spec.metadata") + validate_claim(
+        nested(spec, "spec"), "spec.spec"
     )
 
 
@@ -33,5 +33,5 @@ RESOURCE = declare(
     defaults=_default,
     validate=_validate,
     validate_update=never_change("spec"),
-    effort=lambda template: claim_effort(part(part(template, "spec"), "spec")),
+    effort=lambda template: claim_effort(nested(nested(template, "spec"), "spec")),
 )

@@ -3,7 +3,7 @@
 A slice has either devices or the counters that devices of the pool share. It says which nodes can use the devices; with
 `perDeviceNodeSelection`, each device says it.
 
-Source: Kubernetes pkg/apis/resource/validation, pkg/registry/resource/resourceslice.
+Upstream: pkg/apis/resource/validation, pkg/registry/resource/resourceslice.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.device import counters, validate_device
 from apiserver.objects.kinds.devices.rules import bounded, pool_name
 from apiserver.objects.kinds.fields import POSITIVE, csi_driver, dns_label, dns_subdomain, never_change
-from apiserver.objects.kinds.resource import read_text
+from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import node_selector
-from apiserver.objects.kinds.tables import AGE, NAME, column, part, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, invalid, missing
 
 MAX_DEVICES = 128
@@ -36,18 +36,18 @@ _NOT_OF_DEVICE = (
 
 
 def _default(resource_slice: Object) -> None:
-    spec = part(resource_slice, "spec")
+    spec = nested(resource_slice, "spec")
     holders = [(counter_set, "counters") for counter_set in spec.get("sharedCounters") or ()]
     for device in spec.get("devices") or ():
         holders += [(device, "capacity"), *((used, "counters") for used in device.get("consumesCounters") or ())]
     for holder, field in holders:
-        for amount in part(holder, field).values():
+        for amount in nested(holder, field).values():
             amount.setdefault("value", "0")
 
 
 def _validate(resource_slice: Object) -> list[Cause]:
-    spec = part(resource_slice, "spec")
-    causes = csi_driver(spec.get("driver", ""), "spec.driver") + _pool(part(spec, "pool"), "spec.pool")
+    spec = nested(resource_slice, "spec")
+    causes = csi_driver(spec.get("driver", ""), "spec.driver") + _pool(nested(spec, "pool"), "spec.pool")
     causes += _nodes(
         spec, "spec", (*_FIELDS, "perDeviceNodeSelection"), _ONE_OF, f"{_ONE_OF}, but multiple fields are set"
     )
@@ -83,7 +83,7 @@ def _counter_set(counter_set: Object, path: str) -> list[Cause]:
 
 
 def _nodes(holder: Object, path: str, fields: tuple[str, ...], none: str, many: str) -> Causes:
-    """Which nodes can use the devices: exactly one of the fields is set. none, many: the messages if not."""
+    """Validates the node selection: exactly one of the fields must be set. none, many: the messages otherwise."""
     given: list[str] = []
     for field in fields:
         value, where = holder.get(field), f"{path}.{field}"
@@ -118,13 +118,13 @@ def _nodes_of_device(device: Object, path: str, is_chosen_here: bool | None) -> 
 
 def _stamp(resource_slice: Object, old: Object | None, now: str) -> None:
     """Sets the time of new taints."""
-    for device in part(resource_slice, "spec").get("devices") or ():
+    for device in nested(resource_slice, "spec").get("devices") or ():
         for taint in device.get("taints") or ():
             taint.setdefault("timeAdded", now)
 
 
 def _warn(resource_slice: Object, old: Object | None) -> list[str]:
-    driver = part(resource_slice, "spec").get("driver", "")
+    driver = nested(resource_slice, "spec").get("driver", "")
     if driver == driver.lower():
         return []
     return [f'spec.driver: driver names should be lowercase; "{driver}" contains uppercase characters']
@@ -141,9 +141,9 @@ RESOURCE = declare(
     ),
     tracks_generation=True,
     field_labels={
-        "spec.nodeName": read_text("spec", "nodeName"),
-        "spec.driver": read_text("spec", "driver"),
-        "spec.pool.name": read_text("spec", "pool", "name"),
+        "spec.nodeName": field_reader("spec", "nodeName"),
+        "spec.driver": field_reader("spec", "driver"),
+        "spec.pool.name": field_reader("spec", "pool", "name"),
     },
     defaults=_default,
     stamp=_stamp,

@@ -1,6 +1,6 @@
-"""Validates what several kinds of resource.k8s.io have in common: names, selectors, configuration, taints and tolerations.
+"""Validation shared by the DRA kinds: names, selectors, configuration, taints and tolerations.
 
-Source of texts and limits: Kubernetes pkg/apis/resource/validation.
+Upstream: pkg/apis/resource/validation.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from apiserver.objects.placement import MAX_SELECTOR_COST, device_selector
 MAX_SELECTORS = 32
 MAX_SELECTOR_BYTES = 10 * 1024
 MAX_SELECTORS_CHARS = 128 * 1024
-"""For all selectors of an object together. Kubernetes has no such limit, but compiles faster."""
+"""Limit for all selectors of an object together. Kubernetes has no such limit, but compiles faster."""
 COMPILE_WEIGHT = 100
-"""A selector takes as long to compile as so many times its length in JSON takes to decode: see `Resource.effort`."""
+"""The time to compile a selector, relative to decoding JSON of the same length. See `Resource.effort`."""
 MAX_CONFIGURATIONS = 32
 MAX_PARAMETERS_BYTES = 10 * 1024
 MAX_POOL_NAME = 253
@@ -43,7 +43,7 @@ def bounded(
     check: Callable[[Any, str], Causes],
     key: Callable[[Any], Hashable] | None = None,
 ) -> list[Cause]:
-    """A list with at most `limit` valid items. key: returns the part of an item that must be unique."""
+    """Validates a list of at most `limit` items. key: returns the value that must be unique among the items."""
     if len(items or ()) > limit:
         return [too_many(path, len(items or ()), limit)]
     causes = each(items, path, check)
@@ -62,7 +62,7 @@ def all_different(keys: Iterable[Hashable], path: str) -> Causes:
 
 
 def pool_name(name: str, path: str) -> list[Cause]:
-    """DNS names that are separated by slashes."""
+    """Validates a pool name: DNS subdomains, separated by slashes."""
     if not name:
         return [missing(path)]
     causes = [too_long(path, MAX_POOL_NAME)] if len(name) > MAX_POOL_NAME else []
@@ -121,7 +121,7 @@ def selectors_size(items: Iterable[Object]) -> int:
 
 
 def configuration(config: Object, path: str) -> list[Cause]:
-    """Parameters for a driver."""
+    """Validates opaque parameters for a driver."""
     opaque = config.get("opaque")
     if opaque is None:
         return [missing(f"{path}.opaque")]
@@ -130,7 +130,7 @@ def configuration(config: Object, path: str) -> list[Cause]:
 
 
 def raw_object(value: Any, path: str, limit: int) -> list[Cause]:
-    """Any JSON object that is not longer than the limit."""
+    """Validates an arbitrary JSON object that must not exceed the size limit."""
     if value is None:
         return [missing(path)]
     if len(encode(value)) > limit:
@@ -165,7 +165,7 @@ def default_tolerations(holder: Object) -> None:
 
 
 def binding_conditions(device: Object, path: str) -> Causes:
-    """The conditions for which a pod waits before it is bound, and those by which binding fails. Both are needed."""
+    """Validates bindingConditions and bindingFailureConditions. Neither may be set without the other."""
     for field in ("bindingConditions", "bindingFailureConditions"):
         where = f"{path}.{field}"
         yield from bounded(device.get(field), where, MAX_BINDING_CONDITIONS, lambda name, at: label_name(name, at))

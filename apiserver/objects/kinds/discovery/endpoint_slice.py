@@ -1,6 +1,6 @@
 """EndpointSlice (discovery.k8s.io/v1): addresses and ports of some of the pods of a service.
 
-Source: Kubernetes pkg/apis/discovery/v1/defaults.go, pkg/apis/discovery/validation, pkg/registry/discovery/endpointslice.
+Upstream: pkg/apis/discovery/v1/defaults.go, pkg/apis/discovery/validation, pkg/registry/discovery/endpointslice.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def _generation_changed(endpoint_slice: Object, old: Object) -> bool:
 
 
 def is_of_api_server(obj: Object) -> bool:
-    """Whether the object has the addresses of the API server. They may be loopback addresses, because it may listen on one."""
+    """Whether the object holds the API server's own endpoints. Those may be loopback addresses."""
     metadata = obj["metadata"]
     return metadata.get("name") == "kubernetes" and metadata.get("namespace") == "default"
 

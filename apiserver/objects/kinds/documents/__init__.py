@@ -1,1 +1,1 @@
-"""The documents that describe the served resources to clients: discovery and OpenAPI."""
+"""Discovery and OpenAPI documents, which describe the served resources to clients."""

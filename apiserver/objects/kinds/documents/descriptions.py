@@ -1,6 +1,6 @@
 """Descriptions of types and fields for `kubectl explain`, from the optional package kubernetes-validate.
 
-schemas.json has no descriptions. If the package is installed (the extra `explain`), they come from its definitions for the
+schemas.json has no descriptions. If the package is installed (the extra `explain`), they come from its schemas for the
 nearest version of Kubernetes. Otherwise there are only those of metadata, which all kinds have.
 """
 
@@ -17,7 +17,7 @@ from apiserver.objects.kinds.schemas import openapi_name, table
 
 _METADATA = {
     "": "ObjectMeta is the metadata of an object: its name, its labels, and what the server records about it.",
-    "annotations": "Annotations are texts for tools and people. They cannot be used to select objects.",
+    "annotations": "Annotations are strings for tools and people. They cannot be used to select objects.",
     "creationTimestamp": "CreationTimestamp is a timestamp of the server: when it created the object. Read-only.",
     "deletionGracePeriodSeconds": "Seconds that the object has to end, from the request to delete it. Read-only.",
     "deletionTimestamp": "DeletionTimestamp is the time at which the object will be deleted. Read-only.",

@@ -1,4 +1,4 @@
-"""Discovery documents: the groups, versions and resources that the server has, in both formats that clients request.
+"""Discovery documents, legacy and aggregated: the served API groups, versions and resources.
 
 The legacy format has one document for each path (`/api`, `/apis`, `/apis/GROUP`, `/api/v1`, `/apis/GROUP/VERSION`). The
 aggregated format has all groups below `/api` or `/apis` in one APIGroupDiscoveryList, and is requested by the header `Accept:
@@ -73,7 +73,7 @@ def _group(group: str, versions: tuple[str, ...]) -> Document:
 
 
 def _verbs(resource: Resource) -> list[str]:
-    """Resources whose definition is being deleted do not list patches and updates, but still allow them, to remove finalizers."""
+    """Resources of a terminating CRD do not list patch and update, but still allow them, to remove finalizers."""
     return [verb for verb in resource.verbs if not (resource.is_terminating and verb in ("create", "patch", "update"))]
 
 
@@ -130,7 +130,7 @@ def _aggregated_group(catalog: Catalog, group: str, versions: tuple[str, ...]) -
 def discover(entries: Iterable[Document], group: str = "", version: str = "") -> list[Document]:
     """The entries of an APIResourceList in the aggregated form: subresources are below their resources.
 
-    group, version: of kinds that do not name their own. Those of this server do not need them.
+    group, version: the defaults for kinds that do not name their own. This server's kinds do not need them.
     """
     found: dict[str, Document] = {}
     for entry in entries:

@@ -1,8 +1,8 @@
-"""OpenAPI documents: for v3 one for each group version, and an index of them; for v2 one for everything.
+"""OpenAPI documents: a v3 document for each group version, their index, and a single v2 document.
 
-A document is created when it is first requested, and cached until its resources change. A new custom resource changes only the
-document of its group version. The index has a hash of each document, so that clients can cache documents for ever. The hash is
-computed from the resources, so the index needs no documents.
+A document is created when it is first requested, and cached until its resources change. A new custom resource changes
+only the document of its group version. The index has a hash of each document, so that clients can cache documents
+indefinitely. The hash is computed from the resources, so the index needs no documents.
 
 openapi_schemas and openapi_custom create the schemas, openapi_paths the operations.
 """
@@ -53,9 +53,10 @@ class OpenApiDocument(NamedTuple):
 
 
 class _ByResources(Generic[T]):
-    """Results that were computed from the resources of a group version, until one of them is no longer served.
+    """A cache of results that were computed from the resources of a group version.
 
-    They are not kept longer: a schema may have a megabyte, and definitions come and go.
+    An entry is dropped when one of its resources is no longer served: a schema may take a megabyte, and CRDs come and
+    go.
     """
 
     def __init__(self, compute: Callable[[tuple[Resource, ...]], T]) -> None:
@@ -133,7 +134,7 @@ def build_v2(resources: Sequence[Resource]) -> Object:
 
 
 def _describe(resources: Iterable[Resource], dialect: str) -> Object:
-    """What the documents of both dialects have."""
+    """The fields that v2 and v3 documents have in common."""
     paths = {path: item for resource in resources for path, item in resource_paths(resource, dialect).items()}
     return {"info": {"title": "Kubernetes", "version": f"v{table()['kubernetes']}"}, "paths": paths}
 

@@ -1,4 +1,4 @@
-"""The schemas of custom resources in OpenAPI documents, converted from the openAPIV3Schema of their definitions.
+"""Converts the openAPIV3Schema of CRDs to the schemas that OpenAPI documents publish.
 
     published_name(resource)             "com.example.stable.v1.CronTab" for CronTab in stable.example.com/v1
     published_schema(resource, V2)       the schema of the whole object, which is published under that name
@@ -7,7 +7,7 @@ The v3 schema is complete. The v2 schema leaves out what v2 does not support or 
 of values that can have several, the properties of objects with unknown fields, and logical combinations. In both, `metadata` is
 an ObjectMeta, and embedded resources have apiVersion, kind and metadata.
 
-Source: Kubernetes 1.36, apiextensions-apiserver, controller/openapi/builder and v2.
+Upstream: Kubernetes 1.36, apiextensions-apiserver, controller/openapi/builder and v2.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The paths and operations of OpenAPI documents, in v3 and v2.
 
-kubectl searches for the PATCH and POST operations of a kind (by `x-kubernetes-group-version-kind`). Only if they have the query
-parameter fieldValidation, it lets the server validate fields. `kubectl explain` finds a kind by the path of its resource.
+kubectl searches for the PATCH and POST operations of a kind (by `x-kubernetes-group-version-kind`). It uses server-side field
+validation only if they have the query parameter fieldValidation. `kubectl explain` finds a kind by the path of its resource.
 Operation ids are those of Kubernetes, because generated clients name their methods after them.
 
 Operations are first described for both dialects (_Operation), then converted to one of them.
@@ -30,7 +30,10 @@ _STATUS, _DELETE_OPTIONS = f"{META}.Status", f"{META}.DeleteOptions"
 
 
 class _Operation(NamedTuple):
-    """body, answer: published names of schemas; "" for none or for text. query: (name, type) of each parameter."""
+    """An OpenAPI operation.
+
+    body, response: published schema names; "" for none or for plain text. query: (name, type) of each parameter.
+    """
 
     id: str
     tag: str
@@ -39,7 +42,7 @@ class _Operation(NamedTuple):
     kind: Object
     query: tuple[tuple[str, str], ...]
     body: str
-    answer: str
+    response: str
     consumes: tuple[str, ...] = ("*/*",)
     produces: tuple[str, ...] = _MEDIA_TYPES
 
@@ -69,7 +72,7 @@ _COLLECTION_DELETE_QUERY = tuple(dict.fromkeys((*_LIST_QUERY[1:-2], *_DELETE_QUE
 
 
 class _Verb(NamedTuple):
-    """What the operations of a verb have in common. id: the beginning of their ids. query: as for _Operation."""
+    """What the operations of a verb have in common. id: the prefix of their operation IDs. query: as for _Operation."""
 
     method: str
     action: str
@@ -102,8 +105,8 @@ def resource_paths(resource: Resource, dialect: str) -> dict[str, Object]:
     operations = {}
     for verb in ("get", "update", "patch", "delete"):
         if verb in resource.verbs:
-            answer = _STATUS if verb == "delete" and resource.grace_s is None else name
-            operation = _describe(resource, verb, _id(resource, _VERBS[verb].id), name, answer)
+            response = _STATUS if verb == "delete" and resource.grace_s is None else name
+            operation = _describe(resource, verb, _id(resource, _VERBS[verb].id), name, response)
             operations[_VERBS[verb].method] = _to_dialect(operation, dialect)
     parameters = _path_parameters(dialect, namespace=resource.namespaced, name=resource.kind)
     if operations:
@@ -164,11 +167,11 @@ def _collection_operations(resource: Resource, name: str, dialect: str, *, all_n
     for verb in ("list", "create", "deletecollection"):
         if verb not in resource.verbs or (all_namespaces and verb != "list"):
             continue
-        answer = {"list": f"{name}List", "create": name}.get(verb, _STATUS)
+        response = {"list": f"{name}List", "create": name}.get(verb, _STATUS)
         scope, behind = ("", "ForAllNamespaces") if all_namespaces else ("Namespaced", "")
         is_collection = verb == "deletecollection"
         id_ = _id(resource, _VERBS[verb].id, collection=is_collection, scope=scope, behind=behind)
-        operations[_VERBS[verb].method] = _to_dialect(_describe(resource, verb, id_, name, answer), dialect)
+        operations[_VERBS[verb].method] = _to_dialect(_describe(resource, verb, id_, name, response), dialect)
     return operations
 
 
@@ -194,9 +197,9 @@ def _subresource_operations(resource: Resource, sub: Subresource, dialect: str) 
 
 
 def _describe(
-    resource: Resource, verb: str, id_: str, name: str, answer: str, kind: Object | None = None
+    resource: Resource, verb: str, id_: str, name: str, response: str, kind: Object | None = None
 ) -> _Operation:
-    """name, answer: published names of the schemas of the body and the answer. kind: by default the resource's."""
+    """name, response: the published schema names of the request and response bodies. kind: by default the resource's."""
     body = {"create": name, "update": name, "patch": PATCH, "delete": _DELETE_OPTIONS}.get(
         verb.removesuffix("collection"), ""
     )
@@ -211,7 +214,7 @@ def _describe(
     kind = kind or gvk(resource.group, resource.version, resource.kind)
     _, action, _, query = _VERBS[verb]
     text = f"{verb} {resource.kind}"
-    return _Operation(id_, _tag(resource), text, action, kind, query, body, answer, consumes, media)
+    return _Operation(id_, _tag(resource), text, action, kind, query, body, response, consumes, media)
 
 
 def _to_dialect(operation: _Operation, dialect: str) -> Object:
@@ -231,18 +234,18 @@ def _to_dialect(operation: _Operation, dialect: str) -> Object:
     if not is_v2 and operation.body:
         content = {media: {"schema": reference(dialect, operation.body)} for media in operation.consumes}
         made["requestBody"] = {"content": content, **({"required": True} if required else {})}
-    schema = reference(dialect, operation.answer) if operation.answer else {"type": "string"}
-    answer: Object = {"description": "OK"}
+    schema = reference(dialect, operation.response) if operation.response else {"type": "string"}
+    response: Object = {"description": "OK"}
     if is_v2:
-        answer["schema"] = schema
+        response["schema"] = schema
     else:
-        answer["content"] = {media: {"schema": schema} for media in operation.produces}
+        response["content"] = {media: {"schema": schema} for media in operation.produces}
     # An apply may create the object or change it, a delete may only begin the deletion.
-    codes = {"200": answer}
+    codes = {"200": response}
     if operation.action in ("post", "patch"):
-        codes["201"] = answer
+        codes["201"] = response
     if operation.action == "delete":
-        codes["202"] = answer
+        codes["202"] = response
     made["responses"] = {**codes, "401": {"description": "Unauthorized"}}
     made[ACTION] = operation.action
     made[GVK] = operation.kind

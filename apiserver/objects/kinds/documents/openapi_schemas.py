@@ -21,7 +21,7 @@ from apiserver.objects.meta import Field, Type
 Schema = dict[str, Any]
 
 V2, V3 = "#/definitions/", "#/components/schemas/"
-"""The dialects v2 and v3, named by the beginning of their references."""
+"""The dialects v2 and v3, named by the prefix of their references."""
 GVK = "x-kubernetes-group-version-kind"
 PKG = "io.k8s.apimachinery.pkg"
 META = f"{PKG}.apis.meta.v1"

@@ -9,10 +9,10 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.core.event import RESOURCE as CORE_EVENTS
 from apiserver.objects.kinds.core.event import validate_any_event
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.resource import Hub
+from apiserver.objects.kinds.resource import HubConversion
 from apiserver.objects.meta import Object, invalid, missing
 
-# The names that differ: (here, in the core group).
+# The field names that differ: (in this group, in the core group).
 _NAMES = (
     ("regarding", "involvedObject"),
     ("note", "message"),
@@ -63,7 +63,7 @@ RESOURCE = declare(
     "events.k8s.io/v1 events",
     create_on_update=True,
     is_garbage_collected=False,
-    hub=Hub(CORE_EVENTS, _to_core, _from_core, has_own_rules=True),
+    hub=HubConversion(CORE_EVENTS, _to_core, _from_core, has_own_rules=True),
     defaults=_default,
     validate=_validate,
     field_labels={

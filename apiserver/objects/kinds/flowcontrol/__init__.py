@@ -1,1 +1,1 @@
-"""The kinds of flowcontrol.apiserver.k8s.io: priorities of requests. These objects are checked and stored, but have no effect."""
+"""flowcontrol.apiserver.k8s.io/v1: API Priority and Fairness. Objects are validated and stored, but have no effect."""

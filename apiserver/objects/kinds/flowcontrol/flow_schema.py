@@ -1,19 +1,19 @@
-"""FlowSchema (flowcontrol.apiserver.k8s.io/v1): which requests have which priority.
+"""FlowSchema (flowcontrol.apiserver.k8s.io/v1): assigns requests to a priority level.
 
-Source: Kubernetes pkg/apis/flowcontrol/v1/defaults.go, pkg/apis/flowcontrol/validation.
+Upstream: pkg/apis/flowcontrol/v1/defaults.go, pkg/apis/flowcontrol/validation.
 """
 
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import dns_label, dns_subdomain, each, in_go, needs, unique
+from apiserver.objects.kinds.fields import as_go_struct, dns_label, dns_subdomain, each, needs, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_status_without_metadata, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, part, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
 
 EXEMPT = "exempt"
-"""The name of the schema and of the priority level of requests that never wait."""
+"""The name of the FlowSchema and of the priority level for requests that are never queued."""
 MAX_PRECEDENCE = 10_000
 
 _METHODS = ("ByNamespace", "ByUser")
@@ -22,7 +22,7 @@ _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "proxy
 
 
 def _validate(schema: Object) -> list[Cause]:
-    spec, path = part(schema, "spec"), "spec.matchingPrecedence"
+    spec, path = nested(schema, "spec"), "spec.matchingPrecedence"
     precedence, method = spec.get("matchingPrecedence", 0), spec.get("distinguisherMethod")
     causes: list[Cause] = []
     if precedence <= 0:
@@ -32,17 +32,17 @@ def _validate(schema: Object) -> list[Cause]:
     if precedence == 1 and schema["metadata"].get("name") != EXEMPT:
         causes.append(invalid(path, 1, "only the schema named 'exempt' may have matchingPrecedence 1"))
     if method is not None and method.get("type") not in _METHODS:
-        causes.append(not_supported("spec.distinguisherMethod.type", in_go(method, type=""), _METHODS))
-    where, level = "spec.priorityLevelConfiguration.name", part(spec, "priorityLevelConfiguration").get("name")
+        causes.append(not_supported("spec.distinguisherMethod.type", as_go_struct(method, type=""), _METHODS))
+    where, level = "spec.priorityLevelConfiguration.name", nested(spec, "priorityLevelConfiguration").get("name")
     causes += dns_subdomain(level, where) if level else [missing(where, "must reference a priority level")]
     return causes + each(spec.get("rules"), "spec.rules", _rule)
 
 
 def validate_status(obj: Object, old: Object) -> list[Cause]:
-    """Each condition has a type of its own."""
+    """Validates that the condition types are unique."""
     causes: list[Cause] = []
     seen: set[str] = set()
-    for index, condition in enumerate(part(obj, "status").get("conditions") or ()):
+    for index, condition in enumerate(nested(obj, "status").get("conditions") or ()):
         where, kind = f"status.conditions[{index}].type", condition.get("type", "")
         causes += unique(kind, where, seen) + ([] if kind else [missing(where, "must not be empty")])
     return causes
@@ -87,7 +87,7 @@ def _namespace(name: str, path: str) -> list[Cause]:
 
 
 def _list(rule: Object, path: str, field: str, empty: str, others: str) -> list[Cause]:
-    """A list that is not empty, and that has nothing else if it has "*"."""
+    """Validates a list that must not be empty, and must have no other items if it has "*"."""
     values = rule.get(field)
     if not values:
         return [missing(f"{path}.{field}", empty)]
@@ -139,8 +139,8 @@ def _url(url: str, path: str) -> list[Cause]:
 
 
 def _is_dangling(schema: Object) -> str:
-    """Whether the priority level is missing, as a controller has found out."""
-    conditions = part(schema, "status").get("conditions") or ()
+    """Whether a controller has reported that the priority level is missing."""
+    conditions = nested(schema, "status").get("conditions") or ()
     return next((str(each.get("status", "")) for each in conditions if each.get("type") == "Dangling"), "?")
 
 

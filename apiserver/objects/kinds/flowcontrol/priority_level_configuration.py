@@ -1,6 +1,6 @@
-"""PriorityLevelConfiguration (flowcontrol.apiserver.k8s.io/v1): how many requests of a priority are served at the same time.
+"""PriorityLevelConfiguration (flowcontrol.apiserver.k8s.io/v1): the concurrency limit of a priority level.
 
-Source: Kubernetes pkg/apis/flowcontrol/v1/defaults.go, pkg/apis/flowcontrol/validation.
+Upstream: pkg/apis/flowcontrol/v1/defaults.go, pkg/apis/flowcontrol/validation.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.flowcontrol.flow_schema import EXEMPT, validate_status
 from apiserver.objects.kinds.strategy import empty_status, replace_status_without_metadata, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, part, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported
 
 MAX_QUEUES = 10_000_000
@@ -26,14 +26,14 @@ def _default(level: Object) -> None:
         if spec.get(kind) is not None:
             spec[kind].setdefault("nominalConcurrencyShares", shares)
             spec[kind].setdefault("lendablePercent", 0)
-    queuing = part(part(part(level, "spec"), "limited"), "limitResponse").get("queuing")
+    queuing = nested(nested(nested(level, "spec"), "limited"), "limitResponse").get("queuing")
     if queuing is not None:
         for field, value in _QUEUING.items():
             set_missing(queuing, field, value)
 
 
 def _validate(level: Object) -> Causes:
-    spec = part(level, "spec")
+    spec = nested(level, "spec")
     kind, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
     if (level["metadata"].get("name") == EXEMPT) != (kind == "Exempt"):
         yield invalid("spec.type", kind, "type must be 'Exempt' if and only if `name` is 'exempt'")
@@ -68,7 +68,7 @@ def _limited(limited: Object, path: str) -> list[Cause]:
     if borrowed is not None and borrowed < 0:
         why = "if specified, must be a non-negative integer"
         causes.append(invalid(f"{path}.borrowingLimitPercent", borrowed, why))
-    response, where = part(limited, "limitResponse"), f"{path}.limitResponse"
+    response, where = nested(limited, "limitResponse"), f"{path}.limitResponse"
     kind, queuing = response.get("type", ""), response.get("queuing")
     if kind not in ("Queue", "Reject"):
         causes.append(not_supported(f"{where}.type", kind, ("Queue", "Reject")))

@@ -1,1 +1,1 @@
-"""networking.k8s.io/v1: ingresses, network policies and the addresses of services."""
+"""networking.k8s.io/v1: Ingress, IngressClass, NetworkPolicy, IPAddress and ServiceCIDR."""

@@ -1,6 +1,6 @@
 """Ingress (networking.k8s.io/v1): routes HTTP requests from outside to services, by host and path.
 
-Source: Kubernetes pkg/apis/networking/validation, pkg/registry/networking/ingress.
+Upstream: pkg/apis/networking/validation, pkg/registry/networking/ingress.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from apiserver.objects.kinds.load_balancers import (
     load_balancer_entries,
     validate_load_balancer_entry,
 )
-from apiserver.objects.kinds.strategy import default_fields, first_status
+from apiserver.objects.kinds.strategy import default_fields, initial_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, SHOWN, column, table_of
 from apiserver.objects.meta import Object, check_dns1123_label, check_dns1123_subdomain, invalid, missing, not_supported
 
 _CLASS = "kubernetes.io/ingress.class"
-"""The annotation that named the class before the field did."""
+"""The deprecated annotation that spec.ingressClassName replaces."""
 _PATH_TYPES = enum("v1.PathType")
 _BAD_PARTS = ("//", "/./", "/../", "%2f", "%2F")
 _BAD_ENDS = ("/..", "/.")
@@ -56,7 +56,7 @@ def _validate(ingress: Object) -> Causes:
     if spec.get("ingressClassName") is not None:
         yield from dns_subdomain(spec["ingressClassName"], "spec.ingressClassName")
         annotated = (ingress["metadata"].get("annotations") or {}).get(_CLASS, spec["ingressClassName"])
-        if annotated != spec["ingressClassName"] and "resourceVersion" not in ingress["metadata"]:  # only of new ones
+        if annotated != spec["ingressClassName"] and "resourceVersion" not in ingress["metadata"]:  # only on create
             yield invalid(f"annotations.{_CLASS}", annotated, "must match `ingressClassName` when both are specified")
 
 
@@ -144,30 +144,30 @@ RESOURCE = declare(
             "Class",
             "spec.ingressClassName",
             NONE,
-            text="The name of the IngressClass resource that should be used for additional configuration",
+            description="The name of the IngressClass resource that should be used for additional configuration",
         ),
         column(
             "Hosts",
             "spec.rules",
             show=_hosts_text,
-            text="Hosts that incoming requests are matched against before the ingress rule",
+            description="Hosts that incoming requests are matched against before the ingress rule",
         ),
         column(
             "Address",
             lambda ingress: ",".join(load_balancer_addresses(ingress)),
-            text="Address is a list containing ingress points for the load-balancer",
+            description="Address is a list containing ingress points for the load-balancer",
         ),
         column(
             "Ports",
             "spec.tls",
             show=lambda tls: "80, 443" if tls else "80",
-            text="Ports of TLS configurations that open",
+            description="Ports of TLS configurations that open",
         ),
         AGE,
     ),
     tracks_generation=True,
     defaults=default_fields({"spec": {}, "status.loadBalancer": {}}),
-    prepare_create=first_status({"loadBalancer": {}}),
+    prepare_create=initial_status({"loadBalancer": {}}),
     validate=_validate,
     validate_status=_validate_status,
     warn=_warn,

@@ -1,6 +1,6 @@
 """IngressClass (networking.k8s.io/v1): names the controller that serves a class of ingresses.
 
-Source: Kubernetes pkg/apis/networking/v1/defaults.go, pkg/apis/networking/validation.
+Upstream: pkg/apis/networking/v1/defaults.go, pkg/apis/networking/validation.
 """
 
 from __future__ import annotations
@@ -54,13 +54,17 @@ RESOURCE = declare(
     "networking.k8s.io/v1 ingressclasses",
     table=table_of(
         NAME,
-        column("Controller", "spec.controller", text="Controller that is responsible for handling matching ingresses"),
+        column(
+            "Controller",
+            "spec.controller",
+            description="Controller that is responsible for handling matching ingresses",
+        ),
         column(
             "Parameters",
             "spec.parameters",
             None,
             show=_reference_text,
-            text="A reference to a resource with additional parameters",
+            description="A reference to a resource with additional parameters",
         ),
         AGE,
     ),

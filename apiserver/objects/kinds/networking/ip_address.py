@@ -1,6 +1,6 @@
-"""IPAddress (networking.k8s.io/v1): an address that is allocated to a service. The address is the name of the object.
+"""IPAddress (networking.k8s.io/v1): an IP that is allocated to a Service. The IP is the object's name.
 
-Source: Kubernetes pkg/apis/networking/validation.
+Upstream: pkg/apis/networking/validation.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, never_change
 from apiserver.objects.kinds.strategy import default_spec
-from apiserver.objects.kinds.tables import NAME, NONE, column, part, table_of
+from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, ip_problem, missing
 
 
@@ -19,7 +19,7 @@ def _check_name(name: str) -> list[str]:
 
 
 def _validate(address: Object) -> list[Cause]:
-    parent, path = part(address, "spec").get("parentRef"), "spec.parentRef"
+    parent, path = nested(address, "spec").get("parentRef"), "spec.parentRef"
     if parent is None:
         return [missing(path)]
     causes = check_all(parent["group"], f"{path}.group", check_dns1123_subdomain) if parent.get("group") else []
@@ -43,7 +43,7 @@ RESOURCE = declare(
             "spec.parentRef",
             None,
             show=_reference_text,
-            text="MatchResources is a reference to the parent of the address",
+            description="MatchResources is a reference to the parent of the address",
         ),
     ),
     check_name=_check_name,

@@ -1,6 +1,6 @@
 """NetworkPolicy (networking.k8s.io/v1): the traffic that pods may receive and send.
 
-Source: Kubernetes pkg/apis/networking/v1/defaults.go, pkg/apis/networking/validation.
+Upstream: pkg/apis/networking/v1/defaults.go, pkg/apis/networking/validation.
 """
 
 from __future__ import annotations

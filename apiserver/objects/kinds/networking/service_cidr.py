@@ -1,6 +1,6 @@
 """ServiceCIDR (networking.k8s.io/v1): a range of addresses for services.
 
-Source: Kubernetes pkg/apis/networking/validation, pkg/registry/networking/servicecidr.
+Upstream: pkg/apis/networking/validation, pkg/registry/networking/servicecidr.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
 from apiserver.objects.kinds.strategy import default_spec, empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, column, part, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, cidr_problem, invalid, missing, parse_cidr
 
 
 def _validate(service_cidr: Object) -> list[Cause]:
-    texts = part(service_cidr, "spec").get("cidrs") or []
+    texts = nested(service_cidr, "spec").get("cidrs") or []
     if not texts:
         return [missing("spec.cidrs", "at least one CIDR required")]
     if len(texts) > 2:
@@ -34,7 +34,7 @@ def _validate(service_cidr: Object) -> list[Cause]:
 
 
 def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
-    texts, before = part(service_cidr, "spec").get("cidrs") or [], part(old, "spec").get("cidrs") or []
+    texts, before = nested(service_cidr, "spec").get("cidrs") or [], nested(old, "spec").get("cidrs") or []
     if len(before) == 1 and len(texts) == 2 and texts[0] == before[0]:
         return []  # from single to dual stack
     return unchanged(texts, "spec.cidrs", before)

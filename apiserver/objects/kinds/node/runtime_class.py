@@ -1,6 +1,6 @@
 """RuntimeClass (node.k8s.io/v1): a container runtime that pods can select by name.
 
-Source: Kubernetes pkg/apis/node/validation.
+Upstream: pkg/apis/node/validation.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from apiserver.objects.kinds.fields import needs, never_change
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.placement import validate_tolerations
 from apiserver.objects.kinds.pod_template.resources import validate_resources
-from apiserver.objects.kinds.selectors import old_label
+from apiserver.objects.kinds.selectors import deprecated_label_warning
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, check_dns1123_label
 
@@ -26,7 +26,11 @@ def _validate(runtime_class: Object) -> Causes:
 
 def _warn(runtime_class: Object, old: Object | None) -> list[str]:
     selector = (runtime_class.get("scheduling") or {}).get("nodeSelector") or {}
-    return [f"scheduling.nodeSelector[{key}]: {old_label(key)}" for key in selector if old_label(key)]
+    return [
+        f"scheduling.nodeSelector[{key}]: {deprecated_label_warning(key)}"
+        for key in selector
+        if deprecated_label_warning(key)
+    ]
 
 
 RESOURCE = declare(

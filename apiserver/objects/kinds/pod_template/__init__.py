@@ -1,1 +1,1 @@
-"""The spec of pods, which workloads have as a template. Each module has a part of it."""
+"""Defaults, validation and warnings for a PodSpec, shared by pods and the pod templates of workloads."""

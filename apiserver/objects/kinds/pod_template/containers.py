@@ -1,8 +1,8 @@
-"""Defaults, rules and warnings for the containers of a pod: normal, init and ephemeral containers.
+"""Defaults, validation and warnings for the regular, init and ephemeral containers of a pod.
 
 All of this runs when a pod is created, so paths such as `spec.containers[0].image` are built only for an error.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from apiserver.objects.kinds.pod_template.probes import (
 )
 from apiserver.objects.kinds.pod_template.resources import validate_resources
 from apiserver.objects.kinds.pod_template.security import validate_container_context
-from apiserver.objects.kinds.resource_lists import round_amounts, warn_of_fractions
+from apiserver.objects.kinds.resource_lists import round_quantities, warn_of_fractions
 from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
@@ -85,8 +85,8 @@ def default_container(container: Object) -> None:
     get = container.get
     resources = container.setdefault("resources", {})
     if resources:
-        round_amounts(resources.get("limits"))
-        round_amounts(resources.get("requests"))
+        round_quantities(resources.get("limits"))
+        round_quantities(resources.get("requests"))
     if not get("terminationMessagePath"):
         container["terminationMessagePath"] = "/dev/termination-log"
     if not get("terminationMessagePolicy"):
@@ -109,8 +109,8 @@ def default_container(container: Object) -> None:
 # Validation -----------------------------------------------------------------------------------------------------------
 
 
-class PodFacts(NamedTuple):
-    """What the rules of containers need to know about their pod. claims: the names of its resource claims."""
+class PodContext(NamedTuple):
+    """The pod fields that container validation needs. claims: the names in spec.resourceClaims."""
 
     volumes: Mapping[str, Object]
     claims: tuple[str, ...]
@@ -119,7 +119,7 @@ class PodFacts(NamedTuple):
     host_users: bool
 
 
-def validate_containers(spec: Object, path: str, pod: PodFacts) -> Causes:
+def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
     """Validates the three lists of containers."""
     given = spec.get("containers") or ()
     names: dict[str, None] = {}
@@ -155,7 +155,7 @@ def validate_containers(spec: Object, path: str, pod: PodFacts) -> Causes:
         yield from _ephemeral(spec["ephemeralContainers"], f"{path}.ephemeralContainers", pod, names)
 
 
-def _ephemeral(given: list[Object], path: str, pod: PodFacts, names: dict[str, None]) -> Causes:
+def _ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str, None]) -> Causes:
     others = frozenset(names)
     for index, container in enumerate(given):
         where = f"{path}[{index}]"
@@ -194,8 +194,8 @@ def _named_once(container: Object, path: str, names: dict[str, None]) -> list[Ca
     return []
 
 
-def _common(container: Object, path: str, pod: PodFacts) -> Causes:
-    """The rules for containers of all three lists."""
+def _common(container: Object, path: str, pod: PodContext) -> Causes:
+    """Validation that all three types of containers share."""
     get: Callable[..., Any] = container.get
     name = get("name")
     if not name or check_dns1123_label(name):
@@ -404,7 +404,7 @@ def _devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Cau
 # Warnings -------------------------------------------------------------------------------------------------------------
 
 _MAX_COMPARED = 10
-"""Each port is compared with so many earlier ones of the same number. A pod could have millions of pairs."""
+"""How many earlier ports of the same number each port is compared with. A pod could have millions of pairs."""
 
 
 def warn_of_containers(spec: Object, path: str) -> list[str]:
@@ -424,13 +424,13 @@ def warn_of_containers(spec: Object, path: str) -> list[str]:
             for place, port in enumerate(container.get("ports") or ()):
                 others = known.setdefault((port.get("containerPort"), port.get("protocol")), [])
                 mine = f"{where}.ports[{place}]", port.get("hostIP", ""), port.get("hostPort", 0)
-                of_ports += _repeated_port(mine, others)
+                of_ports += _duplicate_port(mine, others)
                 if len(others) < _MAX_COMPARED:
                     others.append(mine)
     return found + of_ports
 
 
-def _repeated_port(port: tuple[str, Any, Any], others: list[tuple[str, Any, Any]]) -> Iterator[str]:
+def _duplicate_port(port: tuple[str, Any, Any], others: list[tuple[str, Any, Any]]) -> Iterator[str]:
     """Warnings for ports with the same containerPort and protocol. A port is (path, hostIP, hostPort)."""
     where, ip, number = port
     for other, other_ip, other_number in others:

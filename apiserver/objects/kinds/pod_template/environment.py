@@ -1,6 +1,6 @@
-"""Defaults, rules and warnings for environment variables and the downward API (references to fields and resources of the pod).
+"""Defaults, validation and warnings for environment variables and the downward API.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def validate_environment_from(sources: list[Object], path: str) -> Causes:
 
 
 def warn_of_environment(variables: list[Object], path: str) -> list[str]:
-    """Warnings for variables that are defined twice, unless the second definition uses the first."""
+    """Warnings for duplicate variables, unless the second one refers to the first."""
     found, seen = [], set()
     for index, variable in enumerate(variables):
         name, value = variable.get("name", ""), variable.get("value", "")

@@ -1,6 +1,6 @@
-"""Validates where a pod may run: affinity, tolerations and topology spread constraints; warns of what is unwise.
+"""Validation and warnings for scheduling constraints: affinity, tolerations and topology spread constraints.
 
-Source: Kubernetes pkg/apis/core/validation, pkg/api/pod/warnings.go.
+Upstream: pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
 
 from __future__ import annotations
@@ -8,7 +8,13 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import POSITIVE, choice, dns_label, label_name
-from apiserver.objects.kinds.selectors import label_selector, node_selector, node_term, old_label, warn_of_node_term
+from apiserver.objects.kinds.selectors import (
+    deprecated_label_warning,
+    label_selector,
+    node_selector,
+    node_term,
+    warn_of_node_term,
+)
 from apiserver.objects.meta import (
     Object,
     check_label_value,
@@ -154,7 +160,11 @@ def warn_of_nodes(spec: Object, path: str) -> list[str]:
     if not ("nodeSelector" in spec or "affinity" in spec or "topologySpreadConstraints" in spec):
         return []
     selector = spec.get("nodeSelector") or {}
-    found = [f"{path}.nodeSelector[{key}]: {old_label(key)}" for key in selector if old_label(key)]
+    found = [
+        f"{path}.nodeSelector[{key}]: {deprecated_label_warning(key)}"
+        for key in selector
+        if deprecated_label_warning(key)
+    ]
     affinity, where = (spec.get("affinity") or {}).get("nodeAffinity") or {}, f"{path}.affinity.nodeAffinity"
     for index, term in enumerate((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ()):
         found += warn_of_node_term(term, f"{where}.{REQUIRED}.nodeSelectorTerms[{index}]")
@@ -162,8 +172,8 @@ def warn_of_nodes(spec: Object, path: str) -> list[str]:
         found += warn_of_node_term(term.get("preference") or {}, f"{where}.{PREFERRED}[{index}].preference")
     for index, constraint in enumerate(spec.get("topologySpreadConstraints") or ()):
         where, key = f"{path}.topologySpreadConstraints[{index}]", constraint.get("topologyKey", "")
-        if old_label(key):
-            found.append(f"{where}.topologyKey: {key} is {old_label(key)}")
+        if deprecated_label_warning(key):
+            found.append(f"{where}.topologyKey: {key} is {deprecated_label_warning(key)}")
         if constraint.get("labelSelector") is None:
             found.append(f"{where}.labelSelector: {_NO_POD}")
     return found

@@ -1,6 +1,6 @@
-"""Defaults and rules for the probes and lifecycle hooks of a container.
+"""Defaults and validation for the probes and lifecycle hooks of a container.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -55,7 +55,9 @@ def validate_probe(given: Object, path: str, kind: str, grace_s: int) -> list[Ca
 
 
 def validate_handler(given: Object, path: str, grace_s: int) -> list[Cause]:
-    """Validates the action of a probe or hook. grace_s: the seconds that the pod has to stop; a hook may not sleep longer."""
+    """Validates the action of a probe or hook. grace_s: the pod's termination grace period, which limits a sleep
+    action.
+    """
     kinds = [name for name in _HANDLERS if given.get(name) is not None]
     if not kinds:
         return [missing(path, "must specify a handler type")]

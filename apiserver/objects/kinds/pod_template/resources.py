@@ -1,11 +1,11 @@
-"""Requests and limits (`resources`) of containers, and of a pod as a whole.
+"""Defaults and validation for resource requests and limits, at container level and at pod level.
 
 spec.resources of a pod applies to all its containers together. What is missing there is computed from the containers:
 
     no request    the sum of the containers' requests, else the limit
     no limit      the sum of the containers' limits, if every container has one, but at least the request
 
-Source: Kubernetes pkg/api/pod/util.go, pkg/apis/core/validation, component-helpers/resource.
+Upstream: pkg/api/pod/util.go, pkg/apis/core/validation, component-helpers/resource.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from apiserver.objects.meta import (
     not_supported,
     parse_quantity,
 )
-from apiserver.objects.placement import HUGE_PAGES, POD_RESOURCES, amounts_of, is_native, sum_amounts
+from apiserver.objects.placement import HUGE_PAGES, POD_RESOURCES, is_native, resource_list_of, sum_amounts
 
 
 def default_pod_resources(spec: Object) -> None:
-    """Completes the spec.resources of a pod that has some. Other objects with the same spec.resources are not changed."""
+    """Defaults the pod-level resources, if there are any. Does not change other objects that share spec.resources."""
     resources = spec.get("resources") or {}
     requests, limits = dict(resources.get("requests") or {}), dict(resources.get("limits") or {})
     if not requests and not limits:
@@ -49,13 +49,17 @@ def default_pod_resources(spec: Object) -> None:
             requests.setdefault(name, limit)
     containers = (*(spec.get("initContainers") or ()), *(spec.get("containers") or ()))
     for name, request in requests.items():
-        if _is_shared(name) and name not in limits and all(name in amounts_of(each, "limits") for each in containers):
+        if (
+            _is_shared(name)
+            and name not in limits
+            and all(name in resource_list_of(each, "limits") for each in containers)
+        ):
             limits[name] = request if parse_quantity(request) > limited[name] else _format(name, limited[name])
     spec["resources"] = {**resources, "requests": requests} | ({"limits": limits} if limits else {})
 
 
 def _is_shared(name: str) -> bool:
-    """Whether spec.resources can have the resource."""
+    """Whether the resource is supported at pod level."""
     return name in POD_RESOURCES or name.startswith(HUGE_PAGES)
 
 
@@ -83,7 +87,7 @@ def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> 
                 causes.append(invalid(f"{path}.{field}[{name}]", given[name], why))
     limits = resources.get("limits") or {}
     for index, container in enumerate(spec.get("containers") or ()):
-        for name, amount in amounts_of(container, "limits").items():
+        for name, amount in resource_list_of(container, "limits").items():
             if name in limits and parse_quantity(amount) > parse_quantity(limits[name]):
                 why = f"must be less than or equal to pod limits of {limits[name]}"
                 causes.append(invalid(f"{path}.containers[{index}][{name}].limits", amount, why))
@@ -139,7 +143,7 @@ def _check_requirements(
 
 
 def _claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) -> list[Cause]:
-    """A container uses a claim as a whole, or some of its requests, each once."""
+    """A container uses a whole ResourceClaim, or some of its requests, each at most once."""
     causes: list[Cause] = []
     seen: set[str] = set()
     known = f": {', '.join(sorted(claims))}" if claims else " which is empty"

@@ -1,6 +1,6 @@
-"""Rules for security contexts of pods and containers, and for the annotations that they replaced.
+"""Validates the security contexts of pods and containers, and the annotations that they replaced.
 
-Source: Kubernetes pkg/apis/core/validation, pkg/api/pod/warnings.go.
+Upstream: pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import ID_RANGE, MAX_INT32, choice, descending_path, in_go
+from apiserver.objects.kinds.fields import ID_RANGE, MAX_INT32, as_go_struct, choice, descending_path
 from apiserver.objects.kinds.pod_template.windows import validate_windows_options
 from apiserver.objects.meta import Object, duplicate, forbidden, invalid, missing, shown, too_long
 
@@ -41,7 +41,7 @@ def _seccomp(profile: Object, path: str) -> Causes:
         else:
             yield from descending_path(local, where)
     elif local is not None:
-        value = in_go(profile, type="", localhostProfile=None)
+        value = as_go_struct(profile, type="", localhostProfile=None)
         yield invalid(where, value, "can only be set when seccomp type is Localhost")
 
 
@@ -61,7 +61,7 @@ def _app_armor(profile: Object, path: str) -> list[Cause]:
 
 
 def _common(context: Object, path: str) -> list[Cause]:
-    """The rules for parts that pods and containers have."""
+    """Validates the fields that pod and container security contexts share."""
     options, profile = context.get("windowsOptions"), context.get("appArmorProfile")
     causes = [] if options is None else validate_windows_options(options, f"{path}.windowsOptions")
     return causes if profile is None else causes + _app_armor(profile, f"{path}.appArmorProfile")
@@ -102,7 +102,7 @@ def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
     yield from _common(context, path)
     for field, choices in (
         ("supplementalGroupsPolicy", enum("v1.SupplementalGroupsPolicy")),
-        ("seLinuxChangePolicy", ("Recursive",)),  # MountOption belongs to a feature that is off
+        ("seLinuxChangePolicy", ("Recursive",)),  # MountOption is behind a disabled feature gate
     ):
         yield from choice(context.get(field), f"{path}.{field}", choices, nullable=True)
 
@@ -147,7 +147,7 @@ _CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
 
 
 def validate_profile_annotations(annotations: Object, spec: Object, path: str) -> Causes:
-    """path: of the annotations."""
+    """path: the field path of the annotations."""
     for key, value in annotations.items():
         if key == _SECCOMP_POD or key.startswith(_SECCOMP_CONTAINER):
             if value.startswith(_LOCAL):

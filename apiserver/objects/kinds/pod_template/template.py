@@ -1,8 +1,8 @@
-"""Defaults, rules and warnings for the spec of a pod, and for the template from which a workload creates its pods.
+"""Defaults, validation and warnings for a PodSpec and a PodTemplateSpec.
 
-The other modules of this directory have those for the larger parts of the spec.
+The other modules of this directory handle the larger fields of the spec.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     MAX_INT32,
+    as_go_struct,
     check_all,
     choice,
     dns_label,
     dns_subdomain,
-    in_go,
     ip,
     label_name,
     unique,
@@ -28,7 +28,7 @@ from apiserver.objects.kinds.metadata import validate_annotations, validate_labe
 from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import (
     CONTAINER_LISTS,
-    PodFacts,
+    PodContext,
     default_container,
     host_network_ports,
     validate_containers,
@@ -115,7 +115,7 @@ _valid: ResultCache[bool] = ResultCache()
 
 
 def validate_pod_spec(spec: Object, path: str) -> list[Cause]:
-    """Validates the spec of a pod, and caches valid ones: pods of the same workload have the same, apart from their node."""
+    """Validates a PodSpec. Caches valid ones, because the pods of a workload differ only in their node."""
     node = spec.get("nodeName")
     key = None if node and check_dns1123_subdomain(node) else _valid.key_of("", {**spec, "nodeName": ""})
     if _valid.find(key):
@@ -133,7 +133,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     if get("resourceClaims"):
         claims = tuple(claim.get("name", "") for claim in get("resourceClaims"))
         causes += _resource_claims(get("resourceClaims"), f"{path}.resourceClaims")
-    pod = PodFacts(
+    pod = PodContext(
         volumes, claims, get("restartPolicy", ""), get("terminationGracePeriodSeconds", 30), get("hostUsers", True)
     )
     causes += validate_containers(spec, path, pod)
@@ -215,7 +215,7 @@ def _metadata(template: Object, path: str) -> list[Cause]:
     return [*causes, *validate_pod_annotations(annotations, template.get("spec") or {}, where)]
 
 
-def validate_lasting_template(template: Object, kind: str) -> Causes:
+def validate_long_running_template(template: Object, kind: str) -> Causes:
     """Validates a spec.template for pods that run until they are deleted: they are always restarted, and have no deadline.
 
     kind: of the workload.
@@ -285,7 +285,7 @@ def _resource_claims(claims: list[Object], path: str) -> Causes:
             yield from dns_label(name, f"{where}.name")
             yield from unique(name, f"{where}.name", names)
         given = [field for field in ("resourceClaimName", "resourceClaimTemplateName") if claim.get(field) is not None]
-        shown = in_go(claim, name="", resourceClaimName=None, resourceClaimTemplateName=None)
+        shown = as_go_struct(claim, name="", resourceClaimName=None, resourceClaimTemplateName=None)
         if len(given) > 1:
             why = "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"
             yield invalid(where, shown, why)
@@ -341,9 +341,9 @@ def _warn_of_spec(spec: Object, annotations: Object, path: str) -> list[str]:
     if spec.get("volumes"):
         found += warn_of_volumes(spec["volumes"], f"{inner}.volumes")
     if spec.get("hostAliases"):
-        found += _warn_of_repeated(spec["hostAliases"], "ip", f"{inner}.hostAliases")
+        found += _warn_of_duplicates(spec["hostAliases"], "ip", f"{inner}.hostAliases")
     if spec.get("imagePullSecrets"):
-        found += _warn_of_repeated(spec["imagePullSecrets"], "name", f"{inner}.imagePullSecrets")
+        found += _warn_of_duplicates(spec["imagePullSecrets"], "name", f"{inner}.imagePullSecrets")
         for index, secret in enumerate(spec["imagePullSecrets"]):
             if not secret.get("name"):
                 found.append(f'{inner}.imagePullSecrets[{index}].name: invalid empty name ""')
@@ -358,7 +358,7 @@ def _warn_of_spec(spec: Object, annotations: Object, path: str) -> list[str]:
     return found + warn_of_pods(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
 
 
-def _warn_of_repeated(items: list[Object], key: str, path: str) -> list[str]:
+def _warn_of_duplicates(items: list[Object], key: str, path: str) -> list[str]:
     found, seen = [], set()
     for index, item in enumerate(items):
         value = item.get(key, "")

@@ -1,8 +1,8 @@
-"""Validates the sources of volumes, which pods and persistent volumes have.
+"""Validates the volume sources of pods and PersistentVolumes.
 
 A volume has exactly one source, which is a field of it: `emptyDir`, `configMap`, `nfs` …
 
-Source: Kubernetes pkg/apis/core/validation.
+Upstream: pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ PERSISTENT_SOURCES = (
 )  # fmt: skip
 
 _MESSAGE_NAMES = {"cephfs": "cephFS", "downwardAPI": "downwarAPI"}
-"""Names that the error for a second source has instead of the field's."""
+"""The names that the error for a second source uses instead of the field name."""
 
 
 def validate_volume_source(holder: Object, path: str, names: tuple[str, ...] = POD_SOURCES) -> list[Cause]:

@@ -1,8 +1,8 @@
-"""Defaults, rules and warnings for the volumes of a pod; defaults for the sources that persistent volumes also have.
+"""Defaults, validation and warnings for the volumes of a pod, and source defaults shared with PersistentVolumes.
 
-The rules of the sources are in volume_sources.py.
+The sources are validated in volume_sources.py.
 
-Source: Kubernetes pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
+Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SOURCE_DEFAULTS: dict[str, Object] = {
 
 
 def default_volume(volume: Object) -> None:
-    """A volume that names no source is an empty directory."""
+    """A volume without a source defaults to emptyDir."""
     if all(key == "name" for key in volume):
         volume["emptyDir"] = {}
     for kind in ("secret", "configMap", "downwardAPI", "projected"):
@@ -60,7 +60,7 @@ def default_volume_source(source: Object) -> None:
     for kind, fields in _SOURCE_DEFAULTS.items():
         if kind in source:
             for field, value in fields.items():
-                if kind == "azureDisk":  # only here, an empty text differs from a missing field
+                if kind == "azureDisk":  # only here, an empty string differs from a missing field
                     source[kind].setdefault(field, value)
                 else:
                     set_missing(source[kind], field, value)
@@ -70,7 +70,7 @@ def default_volume_source(source: Object) -> None:
 
 
 def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Object], list[Cause]]:
-    """(valid volumes by name, what is wrong with the others)"""
+    """Returns the valid volumes by name, and the errors of the others."""
     causes: list[Cause] = []
     volumes: dict[str, Object] = {}
     for index, volume in enumerate(given):

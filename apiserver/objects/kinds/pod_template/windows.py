@@ -1,6 +1,6 @@
-"""Rules for pods that name their operating system (`os`), and for the options of Windows containers.
+"""Validates the operating system of a pod (`spec.os`) and the options of Windows containers.
 
-Source: Kubernetes pkg/apis/core/validation.
+Upstream: pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def validate_os(spec: Object, path: str) -> list[Cause]:
 
 
 def validate_host_process(spec: Object, path: str) -> list[Cause]:
-    """If one container of a Windows pod runs as a process of the host, all do, on the host's network."""
+    """If one container of a Windows pod is a HostProcess container, all must be, and the pod needs hostNetwork."""
     shared = ((spec.get("securityContext") or {}).get("windowsOptions") or {}).get("hostProcess")
     causes: list[Cause] = []
     found: list[bool] = []

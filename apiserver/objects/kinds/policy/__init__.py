@@ -1,1 +1,1 @@
-"""policy/v1: limits for the eviction of pods."""
+"""policy/v1: PodDisruptionBudget (PDB)."""

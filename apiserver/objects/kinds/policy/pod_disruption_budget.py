@@ -1,6 +1,6 @@
-"""PodDisruptionBudget (policy/v1): limits how many pods of a workload can be evicted at the same time.
+"""PodDisruptionBudget, PDB (policy/v1): limits how many pods of a workload can be evicted at the same time.
 
-Source: Kubernetes pkg/apis/policy/validation.
+Upstream: pkg/apis/policy/validation.
 """
 
 from __future__ import annotations
@@ -8,9 +8,9 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import at_most_100_percent, choice, conditions, in_go, int_or_percent
+from apiserver.objects.kinds.fields import as_go_struct, at_most_100_percent, choice, conditions, int_or_percent
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.kinds.strategy import first_status
+from apiserver.objects.kinds.strategy import initial_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.kinds.workloads import status_counts
 from apiserver.objects.meta import Object, invalid
@@ -19,17 +19,19 @@ _COUNTS = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPo
 _validate_counts = status_counts(*_COUNTS)
 
 
-def _default(budget: Object) -> None:
-    budget.setdefault("spec", {})
-    budget["status"] = {**dict.fromkeys(_COUNTS, 0), **(budget.get("status") or {})}
+def _default(pdb: Object) -> None:
+    pdb.setdefault("spec", {})
+    pdb["status"] = {**dict.fromkeys(_COUNTS, 0), **(pdb.get("status") or {})}
 
 
-def _validate(budget: Object) -> list[Cause]:
-    spec = budget.get("spec") or {}
+def _validate(pdb: Object) -> list[Cause]:
+    spec = pdb.get("spec") or {}
     least, most = spec.get("minAvailable"), spec.get("maxUnavailable")
     causes: list[Cause] = []
     if least is not None and most is not None:
-        shown = in_go(spec, minAvailable=None, selector=None, maxUnavailable=None, unhealthyPodEvictionPolicy=None)
+        shown = as_go_struct(
+            spec, minAvailable=None, selector=None, maxUnavailable=None, unhealthyPodEvictionPolicy=None
+        )
         causes.append(invalid("spec", shown, "minAvailable and maxUnavailable cannot be both set"))
     for field, value in (("minAvailable", least), ("maxUnavailable", most)):
         causes += int_or_percent(value, f"spec.{field}") + at_most_100_percent(value, f"spec.{field}")
@@ -38,8 +40,8 @@ def _validate(budget: Object) -> list[Cause]:
     return causes + choice(policy, "spec.unhealthyPodEvictionPolicy", policies, nullable=True)
 
 
-def _validate_status(budget: Object, old: Object) -> list[Cause]:
-    return [*conditions(budget["status"].get("conditions"), "status.conditions"), *_validate_counts(budget, old)]
+def _validate_status(pdb: Object, old: Object) -> list[Cause]:
+    return [*conditions(pdb["status"].get("conditions"), "status.conditions"), *_validate_counts(pdb, old)]
 
 
 RESOURCE = declare(
@@ -51,28 +53,28 @@ RESOURCE = declare(
             "spec.minAvailable",
             "N/A",
             show=str,
-            text="The minimum number of pods that must be available.",
+            description="The minimum number of pods that must be available.",
         ),
         column(
             "Max Unavailable",
             "spec.maxUnavailable",
             "N/A",
             show=str,
-            text="The maximum number of pods that may be unavailable.",
+            description="The maximum number of pods that may be unavailable.",
         ),
         column(
             "Allowed Disruptions",
             "status.disruptionsAllowed",
             0,
             "integer",
-            text="Calculated number of pods that may be disrupted at this time.",
+            description="Calculated number of pods that may be disrupted at this time.",
         ),
         AGE,
     ),
     tracks_generation=True,
     unconditional_update=False,
     defaults=_default,
-    prepare_create=first_status(dict.fromkeys(_COUNTS, 0)),
+    prepare_create=initial_status(dict.fromkeys(_COUNTS, 0)),
     validate=_validate,
     validate_status=_validate_status,
 )

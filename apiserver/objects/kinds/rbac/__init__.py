@@ -1,1 +1,1 @@
-"""rbac.authorization.k8s.io/v1: roles and their bindings."""
+"""rbac.authorization.k8s.io/v1: the roles and role bindings of RBAC."""

@@ -1,6 +1,6 @@
-"""ClusterRole (rbac.authorization.k8s.io/v1): permissions in the whole cluster, or in the namespaces of its RoleBindings.
+"""ClusterRole (rbac.authorization.k8s.io/v1): permissions that can be granted cluster-wide or in a namespace.
 
-Source: Kubernetes pkg/apis/rbac/validation, pkg/registry/rbac/clusterrole.
+Upstream: pkg/apis/rbac/validation, pkg/registry/rbac/clusterrole.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""ClusterRoleBinding (rbac.authorization.k8s.io/v1): gives a role to users, groups and service accounts in all namespaces."""
+"""ClusterRoleBinding (rbac.authorization.k8s.io/v1): grants a ClusterRole to subjects cluster-wide."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Role (rbac.authorization.k8s.io/v1): permissions in one namespace.
 
-Source: Kubernetes pkg/apis/rbac/validation, pkg/registry/rbac/role.
+Upstream: pkg/apis/rbac/validation, pkg/registry/rbac/role.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""RoleBinding (rbac.authorization.k8s.io/v1): gives a role to users, groups and service accounts in one namespace.
+"""RoleBinding (rbac.authorization.k8s.io/v1): grants a role to subjects in one namespace.
 
-Source: Kubernetes pkg/apis/rbac/v1/defaults.go, pkg/apis/rbac/validation, pkg/registry/rbac/rolebinding.
+Upstream: pkg/apis/rbac/v1/defaults.go, pkg/apis/rbac/validation, pkg/registry/rbac/rolebinding.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def default_binding(binding: Object) -> None:
 
 
 def validate_binding(binding: Object, kinds: tuple[str, ...], *, namespaced: bool) -> Causes:
-    """Validates a RoleBinding or ClusterRoleBinding. kinds: of roles that it can refer to."""
+    """Validates a RoleBinding or ClusterRoleBinding. kinds: the allowed kinds of roleRef."""
     role = binding.get("roleRef") or {}
     if role.get("apiGroup", "") != _GROUP:
         yield not_supported("roleRef.apiGroup", role.get("apiGroup", ""), (_GROUP,))
@@ -79,7 +79,7 @@ TABLE = table_of(
     column("Role", "roleRef", {}, show=slashed("kind", "name")),
     AGE,
     *(
-        wide(f"{kind}s", "subjects", show=_names_of(kind), text=f"{kind}s in the roleBinding")
+        wide(f"{kind}s", "subjects", show=_names_of(kind), description=f"{kind}s in the roleBinding")
         for kind in ("User", "Group", "ServiceAccount")
     ),
 )

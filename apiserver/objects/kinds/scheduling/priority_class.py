@@ -1,6 +1,6 @@
-"""PriorityClass (scheduling.k8s.io/v1): the priority of pods. Pods with a higher one are scheduled first and can preempt others.
+"""PriorityClass (scheduling.k8s.io/v1): a pod priority, which decides scheduling order and preemption.
 
-Source: Kubernetes pkg/apis/scheduling/v1/defaults.go, pkg/apis/scheduling/validation.
+Upstream: pkg/apis/scheduling/v1/defaults.go, pkg/apis/scheduling/validation.
 """
 
 from __future__ import annotations

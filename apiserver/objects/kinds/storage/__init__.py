@@ -1,1 +1,1 @@
-"""storage.k8s.io/v1: storage classes, storage drivers and the attachment of volumes."""
+"""storage.k8s.io/v1: StorageClass, VolumeAttachment, VolumeAttributesClass and the CSI kinds."""

@@ -1,6 +1,6 @@
-"""CSIDriver (storage.k8s.io/v1): the features and requirements of a storage driver.
+"""CSIDriver (storage.k8s.io/v1): the features and requirements of a CSI driver.
 
-Source: Kubernetes pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation.
+Upstream: pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""CSINode (storage.k8s.io/v1): the storage drivers on a node. The object has the node's name.
+"""CSINode (storage.k8s.io/v1): the CSI drivers on a node. The object has the node's name.
 
-Source: Kubernetes pkg/apis/storage/validation.
+Upstream: pkg/apis/storage/validation.
 """
 
 from __future__ import annotations

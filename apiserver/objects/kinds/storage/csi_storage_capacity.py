@@ -1,6 +1,6 @@
-"""CSIStorageCapacity (storage.k8s.io/v1): the free capacity of a storage class for the nodes that a selector matches.
+"""CSIStorageCapacity (storage.k8s.io/v1): the available capacity of a StorageClass in one topology segment.
 
-Source: Kubernetes pkg/apis/storage/validation.
+Upstream: pkg/apis/storage/validation.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""StorageClass (storage.k8s.io/v1): how volumes are provisioned for claims of this class.
+"""StorageClass (storage.k8s.io/v1): how volumes are provisioned for PVCs of this class.
 
-Source: Kubernetes pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation.
+Upstream: pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, frozen, label_name, unchanged, unique
-from apiserver.objects.kinds.selectors import old_label
+from apiserver.objects.kinds.selectors import deprecated_label_warning
 from apiserver.objects.kinds.strategy import default_fields
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, name_of, table_of
 from apiserver.objects.meta import Object, duplicate, invalid, missing, too_long
@@ -48,7 +48,7 @@ def _topology(term: Object) -> dict[str, set[str]]:
 
 
 def validate_parameters(given: Object) -> list[Cause]:
-    """Validates the parameters for the storage driver. A VolumeAttributesClass has them, too."""
+    """Validates the parameters for the provisioner. A VolumeAttributesClass has them, too."""
     path = "parameters"
     causes = [too_long(path, _MAX_PARAMETERS)] if len(given) > _MAX_PARAMETERS else []
     if "" in given:
@@ -68,10 +68,10 @@ def _validate_update(storage_class: Object, old: Object) -> Causes:
 def _warn(storage_class: Object, old: Object | None) -> list[str]:
     return [
         f"allowedTopologies[{place}].matchLabelExpressions[{index}].key: {expression['key']} is "
-        f"{old_label(expression['key'])}"
+        f"{deprecated_label_warning(expression['key'])}"
         for place, term in enumerate(storage_class.get("allowedTopologies") or ())
         for index, expression in enumerate(term.get("matchLabelExpressions") or ())
-        if old_label(expression.get("key", ""))
+        if deprecated_label_warning(expression.get("key", ""))
     ]
 
 

@@ -1,6 +1,6 @@
 """VolumeAttachment (storage.k8s.io/v1): a request to attach a volume to a node.
 
-Source: Kubernetes pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation, pkg/registry/storage/volumeattachment.
+Upstream: pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation, pkg/registry/storage/volumeattachment.
 """
 
 from __future__ import annotations
@@ -9,15 +9,15 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.core.persistent_volume import validate_inline_volume
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import csi_driver, dns_subdomain, never_change
-from apiserver.objects.kinds.strategy import default_fields, first_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, column, part, table_of
+from apiserver.objects.kinds.strategy import default_fields, initial_status, replace_only_status
+from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, forbidden, missing, too_long
 
 _MAX_ATTACHED_BYTES = 256
 
 
 def _validate(attachment: Object) -> list[Cause]:
-    spec, attached = part(attachment, "spec"), part(part(attachment, "status"), "attachmentMetadata")
+    spec, attached = nested(attachment, "spec"), nested(nested(attachment, "status"), "attachmentMetadata")
     attacher, source = spec.get("attacher", ""), spec.get("source") or {}
     name, inline = source.get("persistentVolumeName"), source.get("inlineVolumeSpec")
     causes = csi_driver(attacher, "spec.attacher") if attacher else [missing("spec.attacher")]
@@ -49,7 +49,7 @@ RESOURCE = declare(
     returns_deleted=True,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
     defaults=default_fields({"spec.source": {}, "status.attached": False}),
-    prepare_create=first_status({"attached": False}),
+    prepare_create=initial_status({"attached": False}),
     prepare_status_update=replace_only_status,
     validate=_validate,
     validate_update=never_change("spec"),

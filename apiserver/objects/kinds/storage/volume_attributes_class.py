@@ -1,6 +1,6 @@
-"""VolumeAttributesClass (storage.k8s.io/v1): properties of volumes that can be changed while the volumes are in use.
+"""VolumeAttributesClass (storage.k8s.io/v1): volume attributes that can be modified while a volume is in use.
 
-Source: Kubernetes pkg/apis/storage/validation.
+Upstream: pkg/apis/storage/validation.
 """
 
 from __future__ import annotations

@@ -3,10 +3,10 @@
     program = compile_expression("self.size() < 3", {"self": parse_type("list(int)")})
     program.evaluate({"self": [1, 2]}, Budget())
 
-parser      text → syntax tree (nodes)
+parser      source → syntax tree (nodes)
 checker     finds the type of each node, and the overloads of each call
 evaluator   syntax tree → Python functions
-estimator   finds the highest cost that an expression can have
+estimator   estimates the worst-case cost of an expression
 functions/  the functions that expressions can call
 
 docs/decisions/0025-own-cel-evaluator.md explains why this is not a library.
@@ -14,7 +14,7 @@ docs/decisions/0025-own-cel-evaluator.md explains why this is not a library.
 
 from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError
 from apiserver.objects.meta.cel.estimator import estimate_cost
-from apiserver.objects.meta.cel.functions.authorization import Answer, Authorizer, ResourceCheck
+from apiserver.objects.meta.cel.functions.authorization import CelAuthorizer, CheckResult, ResourceCheck
 from apiserver.objects.meta.cel.functions.quantities import Quantity, Semver
 from apiserver.objects.meta.cel.functions.times import duration_text, parse_span, parse_timestamp, timestamp_text
 from apiserver.objects.meta.cel.parser import BIND
@@ -27,5 +27,5 @@ from apiserver.objects.meta.cel.program import (
     check_types,
     compile_expression,
 )
-from apiserver.objects.meta.cel.types import DYN, LIST, MAP, OPTIONAL, StructType, Type, escape_keyword, parse_type
+from apiserver.objects.meta.cel.types import DYN, LIST, MAP, OPTIONAL, CelType, StructType, escape_keyword, parse_type
 from apiserver.objects.meta.cel.values import NONE, Duration, Optional, Timestamp, class_type

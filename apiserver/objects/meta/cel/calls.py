@@ -1,4 +1,4 @@
-"""Calls functions and operators.
+"""Dispatches calls of CEL functions and operators.
 
 The overload is selected by the classes of the arguments, and cached for them. This module also implements the operators that
 compare values or look into lists and maps.
@@ -12,31 +12,31 @@ from typing import Any
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.errors import EvaluationError
 from apiserver.objects.meta.cel.functions.declaring import Overload
-from apiserver.objects.meta.cel.values import NONE, Optional, Run, Uint, class_type, equal, no_overload
+from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, Uint, class_type, equal, no_overload
 
-Step = Callable[[Run], Any]
+Step = Callable[[Evaluation], Any]
 """Returns the value of a node."""
 
 
-def build_call(node: nodes.Call, parts: list[Step]) -> Step:
-    """parts: the target, if there is one, and the arguments."""
+def build_call(node: nodes.Call, operands: list[Step]) -> Step:
+    """operands: the target, if there is one, and the arguments."""
     if node.name in _OPERATORS:
-        return _OPERATORS[node.name](*parts)
-    return _operation(parts, node.overloads) if len(parts) == 2 else _function(parts, node.overloads)
+        return _OPERATORS[node.name](*operands)
+    return _operation(operands, node.overloads) if len(operands) == 2 else _function(operands, node.overloads)
 
 
-def _function(parts: list[Step], overloads: list[Overload]) -> Step:
+def _function(operands: list[Step], overloads: list[Overload]) -> Step:
     invoke = _Invocation(overloads)
-    return lambda run: invoke(run, [part(run) for part in parts])
+    return lambda run: invoke(run, [operand(run) for operand in operands])
 
 
-def _operation(parts: list[Step], overloads: list[Overload]) -> Step:
+def _operation(operands: list[Step], overloads: list[Overload]) -> Step:
     """Like `_function`, but faster, for two arguments: most calls in loops are operators."""
-    first, second = parts
+    first, second = operands
     invoke = _Invocation(overloads)
     plain = invoke.plain
 
-    def operate(run: Run) -> Any:
+    def operate(run: Evaluation) -> Any:
         left, right = first(run), second(run)
         function = plain.get((left.__class__, right.__class__))
         if function is None:
@@ -55,7 +55,7 @@ def _operation(parts: list[Step], overloads: list[Overload]) -> Step:
 class _Invocation:
     """Calls the overload that fits the arguments.
 
-    plain: by the classes of their arguments, the functions that have a constant cost and do not need the Run.
+    plain: the functions that have a constant cost and do not need the Evaluation, by argument classes.
     """
 
     __slots__ = ("_known", "_overloads", "plain")
@@ -65,7 +65,7 @@ class _Invocation:
         self._known: dict[tuple[type, ...], Overload] = {}
         self.plain: dict[tuple[type, ...], Callable[..., Any]] = {}
 
-    def __call__(self, run: Run, values: list[Any]) -> Any:
+    def __call__(self, run: Evaluation, values: list[Any]) -> Any:
         kinds = tuple([value.__class__ for value in values])
         overload = self._known.get(kinds) or self._find(kinds)
         run.left -= 1
@@ -98,7 +98,7 @@ def check_key(value: Any) -> Any:
 
 
 def no_item(value: Any, key: Any) -> EvaluationError:
-    """Values without fields, such as null and texts, are like empty maps."""
+    """Values without fields, such as null and strings, are like empty maps."""
     if value.__class__ is list:
         return EvaluationError(f"unsupported index type '{class_type(key.__class__)}' in list")
     return EvaluationError(f"no such key: {key}")
@@ -134,7 +134,7 @@ def _inequality(left: Step, right: Step) -> Step:
 
 
 def _membership(left: Step, right: Step) -> Step:
-    def is_in(run: Run) -> bool:
+    def is_in(run: Evaluation) -> bool:
         value, values = left(run), right(run)
         if isinstance(values, dict):
             run.left -= 1
@@ -147,7 +147,7 @@ def _membership(left: Step, right: Step) -> Step:
 
 
 def _index(target: Step, key: Step) -> Step:
-    def index(run: Run) -> Any:
+    def index(run: Evaluation) -> Any:
         values, wanted = target(run), key(run)
         run.left -= 1
         if values.__class__ is Optional:
@@ -169,7 +169,7 @@ def _index(target: Step, key: Step) -> Step:
 
 
 def _optional_index(target: Step, key: Step) -> Step:
-    def index(run: Run) -> Optional:
+    def index(run: Evaluation) -> Optional:
         run.left -= 1
         return find_item(target(run), key(run))
 

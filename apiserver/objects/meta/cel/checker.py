@@ -1,4 +1,4 @@
-"""Finds the type of each part of an expression, and the possible overloads of each call.
+"""The CEL type checker: infers the type of each subexpression and the candidate overloads of each call.
 
 The rules are those of cel-go with Kubernetes' settings: numbers of different types can be ordered, and all items of a list
 literal have the same type.
@@ -12,7 +12,7 @@ from typing import NoReturn
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.errors import CompileError
 from apiserver.objects.meta.cel.functions.declaring import Functions, Overload
-from apiserver.objects.meta.cel.nodes import Node
+from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import (
     BOOL,
     BYTES,
@@ -28,16 +28,16 @@ from apiserver.objects.meta.cel.types import (
     TIMESTAMP,
     TYPE,
     UINT,
+    CelType,
     StructType,
-    Type,
     fill,
     fits,
 )
 from apiserver.objects.meta.cel.values import class_type
 
-TYPE_NAMES: dict[str, Type] = {
+TYPE_NAMES: dict[str, CelType] = {
     "bool": BOOL, "int": INT, "uint": UINT, "double": DOUBLE, "string": STRING, "bytes": BYTES, "null_type": NULL,
-    "list": Type(LIST, DYN), "map": Type(MAP, DYN, DYN), "type": TYPE, "optional_type": Type(OPTIONAL, DYN),
+    "list": CelType(LIST, DYN), "map": CelType(MAP, DYN, DYN), "type": TYPE, "optional_type": CelType(OPTIONAL, DYN),
     TIMESTAMP.name: TIMESTAMP, DURATION.name: DURATION,
 }  # fmt: skip
 
@@ -50,17 +50,17 @@ Structs = Callable[[str], StructType | None]
 class Checker:
     """Checks one expression. variables: their types by name. structs: finds the type of `Name{…}`."""
 
-    def __init__(self, source: str, functions: Functions, variables: Mapping[str, Type], structs: Structs) -> None:
+    def __init__(self, source: str, functions: Functions, variables: Mapping[str, CelType], structs: Structs) -> None:
         self._source = source
         self._functions = functions
         self._scope = dict(variables)
         self._structs = structs
         self.errors: list[CompileError] = []
 
-    def check(self, node: Node) -> Type:
+    def check(self, node: Expr) -> CelType:
         """Sets the types of a node and all nodes in it, by the method for its class, such as `_literal`.
 
-        Adds what is wrong to `errors`. A wrong node can have any type, so that it causes no further errors.
+        Appends errors to `errors`. An invalid node can have any type, so that it causes no further errors.
         """
         try:
             node.type = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
@@ -69,13 +69,13 @@ class Checker:
             node.type = DYN
         return node.type
 
-    def _fail(self, node: Node, why: str) -> NoReturn:
+    def _fail(self, node: Expr, why: str) -> NoReturn:
         raise CompileError(why, self._source, node.at)
 
-    def _literal(self, node: nodes.Literal) -> Type:
+    def _literal(self, node: nodes.Literal) -> CelType:
         return class_type(type(node.value))
 
-    def _name(self, node: nodes.Name) -> Type:
+    def _name(self, node: nodes.Name) -> CelType:
         found = self._scope.get(node.name)
         if found is not None:
             return found
@@ -83,7 +83,7 @@ class Checker:
             self._fail(node, f"undeclared reference to '{node.name}' (in container '')")
         return TYPE
 
-    def _select(self, node: nodes.Select) -> Type:
+    def _select(self, node: nodes.Select) -> CelType:
         path = dotted_name(node)
         if path in self._scope or path in TYPE_NAMES:  # "authorizer.requestResource", "google.protobuf.Timestamp"
             return self._scope.get(path, TYPE)
@@ -103,9 +103,9 @@ class Checker:
             self._fail(node, f"type '{target}' does not support field selection")
         if node.is_test:
             return BOOL
-        return Type(OPTIONAL, field) if is_optional or node.is_optional else field
+        return CelType(OPTIONAL, field) if is_optional or node.is_optional else field
 
-    def _call(self, node: nodes.Call) -> Type:
+    def _call(self, node: nodes.Call) -> CelType:
         path = dotted_name(node.target) if node.target is not None else ""
         if path and path.partition(".")[0] not in self._scope and f"{path}.{node.name}" in self._functions:
             node.name, node.target = f"{path}.{node.name}", None
@@ -114,7 +114,7 @@ class Checker:
         declared = self._functions.get(node.name)
         if declared is None:
             self._fail(node, f"undeclared reference to '{node.name}' (in container '')")
-        results: list[Type] = []
+        results: list[CelType] = []
         for overload in declared:
             if overload.is_method == (node.target is not None) and len(overload.parameters) == len(types):
                 result = _match(overload, types)
@@ -127,22 +127,22 @@ class Checker:
             self._fail(node, f"found no matching overload for '{node.name}' applied to '{applied}'")
         return results[0] if all(result == results[0] for result in results) else DYN
 
-    def _mixed(self, node: Node) -> Type:
+    def _mixed(self, node: Expr) -> CelType:
         """The type of an argument of `format`, whose list may have items of different types."""
         if not isinstance(node, nodes.Items):
             return self.check(node)
         for item, _ in node.items:
             self.check(item)
-        return Type(LIST, DYN)
+        return CelType(LIST, DYN)
 
-    def _logic(self, node: nodes.Logic) -> Type:
+    def _logic(self, node: nodes.Logic) -> CelType:
         types = [self.check(term) for term in node.terms]
         for term, found in zip(node.terms, types, strict=True):
             if found not in (BOOL, DYN):
                 self._fail(term, f"expected type 'bool' but found '{found}'")
         return BOOL
 
-    def _choice(self, node: nodes.Choice) -> Type:
+    def _choice(self, node: nodes.Choice) -> CelType:
         types = [self.check(part) for part in (node.condition, node.yes, node.no)]
         result = _join(types[1], types[2])
         if result is None or types[0] not in (BOOL, DYN):
@@ -150,9 +150,9 @@ class Checker:
             self._fail(node, f"found no matching overload for '_?_:_' applied to '({applied})'")
         return result
 
-    def _one_type(self, parts: list[tuple[Node, bool]]) -> Type:
+    def _one_type(self, parts: list[tuple[Expr, bool]]) -> CelType:
         """The common type of the items of a literal. parts: (item, whether it is optional)."""
-        found: Type | None = None
+        found: CelType | None = None
         for part, is_optional in parts:
             type_ = self.check(part)
             if is_optional and type_.name == OPTIONAL:
@@ -163,16 +163,16 @@ class Checker:
             found = joined
         return found or DYN
 
-    def _items(self, node: nodes.Items) -> Type:
-        return Type(LIST, self._one_type(node.items))
+    def _items(self, node: nodes.Items) -> CelType:
+        return CelType(LIST, self._one_type(node.items))
 
-    def _entries(self, node: nodes.Entries) -> Type:
+    def _entries(self, node: nodes.Entries) -> CelType:
         keys = self._one_type([(key, False) for key, _, _ in node.entries])
         if keys.parameters:  # the size of such types could double with each level
             self._fail(node, f"unsupported key type: {keys}")
-        return Type(MAP, keys, self._one_type([(value, is_optional) for _, value, is_optional in node.entries]))
+        return CelType(MAP, keys, self._one_type([(value, is_optional) for _, value, is_optional in node.entries]))
 
-    def _struct(self, node: nodes.Struct) -> Type:
+    def _struct(self, node: nodes.Struct) -> CelType:
         struct = self._structs(node.name)
         if struct is None:
             self._fail(node, f"undeclared reference to '{node.name}' (in container '')")
@@ -186,7 +186,7 @@ class Checker:
                 self._fail(value, f"expected type of field '{name}' is '{wanted}' but provided type is '{found}'")
         return struct
 
-    def _inside(self, body: Node, variables: Mapping[str, Type]) -> Type:
+    def _inside(self, body: Expr, variables: Mapping[str, CelType]) -> CelType:
         """The type of an expression in which more variables exist."""
         outside = self._scope
         self._scope = {**outside, **variables}
@@ -194,9 +194,9 @@ class Checker:
         self._scope = outside
         return found
 
-    def _fold(self, node: nodes.Fold) -> Type:
+    def _fold(self, node: nodes.Fold) -> CelType:
         source = self.check(node.source)
-        types: tuple[Type, ...]
+        types: tuple[CelType, ...]
         if source.name == LIST:
             types = (INT, source.parameters[0])
         elif source.name == MAP:
@@ -215,38 +215,38 @@ class Checker:
                 self._fail(node.condition, f"expected type 'bool' but found '{condition}'")
         result = BOOL if node.result is None else self._inside(node.result, variables)
         if node.kind == "list":
-            return Type(LIST, result)
+            return CelType(LIST, result)
         if node.kind == "map":
-            return Type(MAP, INT if source.name == LIST else types[0], result)
+            return CelType(MAP, INT if source.name == LIST else types[0], result)
         return result
 
-    def _bind(self, node: nodes.Bind) -> Type:
+    def _bind(self, node: nodes.Bind) -> CelType:
         value = self.check(node.value)
         if node.optional:
             if value.name != OPTIONAL and value != DYN:
                 self._fail(node, f"found no matching overload for '{node.optional}' applied to '{value}.()'")
             value = value.parameters[0] if value.parameters else DYN
         body = self._inside(node.body, {node.name: value})
-        return Type(OPTIONAL, body) if node.optional == "optMap" else body
+        return CelType(OPTIONAL, body) if node.optional == "optMap" else body
 
 
-def _match(overload: Overload, types: list[Type]) -> Type | None:
+def _match(overload: Overload, types: list[CelType]) -> CelType | None:
     """The type of the result; None if the overload does not take arguments of these types."""
-    bound: dict[str, Type] = {}
+    bound: dict[str, CelType] = {}
     for parameter, type_ in zip(overload.parameters, types, strict=True):
         if not fits(parameter, type_, bound):
             return None
     return fill(overload.result, bound)
 
 
-def _join(one: Type, other: Type) -> Type | None:
+def _join(one: CelType, other: CelType) -> CelType | None:
     """The common type of two types; None if there is none."""
     if fits(one, other, {}):
         return DYN if other == DYN else one
     return other if fits(other, one, {}) else None
 
 
-def dotted_name(node: Node | None) -> str:
+def dotted_name(node: Expr | None) -> str:
     """ "a.b.c"; "" if the node is not a path of names, or if it has more names than any variable, type or function."""
     parts: list[str] = []
     while isinstance(node, nodes.Select) and not node.is_optional and not node.is_test and len(parts) < MAX_DOTS:

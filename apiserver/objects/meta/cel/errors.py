@@ -1,11 +1,11 @@
-"""Errors of expressions, raised when they are compiled or evaluated."""
+"""Compile errors and evaluation errors of CEL expressions."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 MAX_ERRORS = 10
-"""The number of errors of one expression that are reported."""
+"""The maximum number of errors that are reported for one expression."""
 
 
 class CompileError(ValueError):
@@ -32,7 +32,7 @@ def join_errors(errors: Sequence[CompileError]) -> CompileError:
 
 
 class EvaluationError(ValueError):
-    """An expression has no value, because of a missing key or a division by zero. `||` and `&&` may ignore it."""
+    """An evaluation failed, for example on a missing key or a division by zero. `||` and `&&` may absorb the error."""
 
 
 class CostError(Exception):

@@ -1,6 +1,6 @@
-"""Estimates the highest cost that an expression can have, from the sizes that its types allow.
+"""Estimates the worst-case cost of a CEL expression from the maximum sizes in its types.
 
-Source of the numbers: cel-go (checker/cost.go) and Kubernetes (apiserver/pkg/cel/functions/cost.go).
+Upstream: cel-go (checker/cost.go) and Kubernetes (apiserver/pkg/cel/functions/cost.go).
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import NamedTuple
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.evaluator import LIST_COST, MAP_COST, STRUCT_COST
 from apiserver.objects.meta.cel.functions.declaring import CHARACTER
-from apiserver.objects.meta.cel.nodes import Node
-from apiserver.objects.meta.cel.types import BYTES, DYN, LIST, MAP, STRING, StructType, Type
+from apiserver.objects.meta.cel.nodes import Expr
+from apiserver.objects.meta.cel.types import BYTES, DYN, LIST, MAP, STRING, CelType, StructType
 
 PATTERN = 0.25
-"""Factor for each character of a regular expression. It is multiplied by the cost of reading the text."""
+"""Factor for each character of a regular expression. It is multiplied by the cost of reading the string."""
 
 MAX_FORMAT = 128
 """The length of the longest regular expression of a format."""
@@ -28,13 +28,13 @@ MAX_BYTES = 3 * 1024 * 1024
 class Estimate(NamedTuple):
     """size: maximum number of characters or items of the value; inner: the same for its items. inf: unknown.
 
-    taken: the type that Kubernetes takes for that of the value, if this is another one; see _fold.
+    taken: the type that Kubernetes assumes for the value, if it differs from the real one; see _fold.
     """
 
     cost: float
     size: float = inf
     inner: float = inf
-    taken: Type | None = None
+    taken: CelType | None = None
 
 
 Costs = Callable[..., Estimate]
@@ -44,13 +44,13 @@ def _read(size: float, factor: float = CHARACTER) -> float:
     return size if size == inf else ceil(size * factor)
 
 
-def _typed(cost: float, type_: Type) -> Estimate:
+def _typed(cost: float, type_: CelType) -> Estimate:
     """The estimate for a value of which only the type is known."""
     inner = type_.parameters[-1] if type_.name in (LIST, MAP) else None
     return Estimate(cost, _size(type_), inf if inner is None else _size(inner))
 
 
-def _size(type_: Type) -> float:
+def _size(type_: CelType) -> float:
     if type_.size is not None:
         return type_.size
     if type_ is DYN:
@@ -58,19 +58,21 @@ def _size(type_: Type) -> float:
     return inf if type_ in (STRING, BYTES) or type_.name in (LIST, MAP) else 0
 
 
-def _result(type_: Type) -> Estimate:
+def _result(type_: CelType) -> Estimate:
     """The estimate for the value of a function. A number or boolean has the size 1."""
     found = _typed(1, type_)
     return found._replace(size=found.size or 1)
 
 
-def estimate_cost(node: Node, itself: Type | None = None) -> float:
-    """node: from `check_types`. itself: the type of `self` in rules of schemas, which has an effect, see _fold."""
+def estimate_cost(node: Expr, itself: CelType | None = None) -> float:
+    """The worst-case cost of a tree from `check_types`. itself: the type of `self` in CRD rules; see _fold for its
+    effect.
+    """
     return _Estimator(itself).estimate(node).cost
 
 
-def _has_path(node: Node) -> bool:
-    """Whether the value is a part of a variable, so that the schema says how long its items are."""
+def _has_path(node: Expr) -> bool:
+    """Whether the value is reached by a path from a variable, so that the schema gives the size of its items."""
     while True:
         if isinstance(node, nodes.Select):
             node = node.target
@@ -81,11 +83,11 @@ def _has_path(node: Node) -> bool:
 
 
 class _Estimator:
-    def __init__(self, itself: Type | None) -> None:
+    def __init__(self, itself: CelType | None) -> None:
         self._itself = itself
         self._scope: dict[str, Estimate] = {}
 
-    def estimate(self, node: Node) -> Estimate:
+    def estimate(self, node: Expr) -> Estimate:
         """Calls the method for the class of the node, such as `_literal`."""
         found: Estimate = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
         return found
@@ -131,7 +133,7 @@ class _Estimator:
     def _struct(self, node: nodes.Struct) -> Estimate:
         return Estimate(STRUCT_COST + sum(self.estimate(value).cost for _, value, _ in node.fields))
 
-    def _inside(self, body: Node | None, variables: dict[str, Estimate]) -> Estimate:
+    def _inside(self, body: Expr | None, variables: dict[str, Estimate]) -> Estimate:
         if body is None:
             return Estimate(0, 0)
         outside = self._scope
@@ -178,7 +180,7 @@ _ROUNDS = {
     "map": (MAP_COST, 3),
     "entries": (MAP_COST, 3),
 }
-"""Kind of macro → (cost of the macro, cost of each round without its expressions)."""
+"""Kind of macro → (cost of the macro, cost of each iteration without its expressions)."""
 
 
 # Functions whose costs depend on sizes. Each gets its node and the estimates of its arguments, and returns its own cost.

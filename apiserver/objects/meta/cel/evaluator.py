@@ -1,4 +1,4 @@
-"""Converts a checked syntax tree into Python functions. Each gets the Run, and returns the value of its node.
+"""The CEL evaluator: compiles a checked syntax tree to closures, each of which returns the value of its node.
 
 Costs are approximately those of cel-go: 1 for a name, a field or a call, 10 for a list, 30 for a map, more for long strings and
 lists. Loops and calls check the limit.
@@ -13,21 +13,21 @@ from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.calls import Step, build_call, check_key, find_item, no_item
 from apiserver.objects.meta.cel.checker import TYPE_NAMES, dotted_name
 from apiserver.objects.meta.cel.errors import CostError, EvaluationError
-from apiserver.objects.meta.cel.nodes import Node
+from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import StructType, escape_keyword
-from apiserver.objects.meta.cel.values import NONE, Optional, Run, go_name, no_overload
+from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, go_name, no_overload
 
 LIST_COST = 10
 MAP_COST = 30
 STRUCT_COST = 40
 ROUND_COST = 3
-"""The cost of each round of a macro, without that of its expressions."""
+"""The cost of each iteration of a macro, without that of its expressions."""
 
 
 class Builder:
     """Builds the functions of one expression.
 
-    variables: the names of the variables in a Run's data. slots: the number of variables that macros need, after `build`.
+    variables: the names of the variables in an Evaluation's data. slots: the number of variables that macros need, after `build`.
     """
 
     def __init__(self, variables: Iterable[str]) -> None:
@@ -35,7 +35,7 @@ class Builder:
         self._scope: dict[str, int] = {}
         self.slots = 0
 
-    def build(self, node: Node) -> Step:
+    def build(self, node: Expr) -> Step:
         """Calls the method for the class of the node, such as `_literal`."""
         step: Step = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
         return step
@@ -48,11 +48,11 @@ class Builder:
         name = node.name
         slot = self._scope.get(name)
 
-        def from_macro(run: Run) -> Any:
+        def from_macro(run: Evaluation) -> Any:
             run.left -= 1
             return run.slots[slot]  # type: ignore[index]
 
-        def from_data(run: Run) -> Any:
+        def from_data(run: Evaluation) -> Any:
             run.left -= 1
             try:
                 return run.data[name]
@@ -73,7 +73,7 @@ class Builder:
         target, name = self.build(node.target), node.name
         escaped = escape_keyword(name)
 
-        def select(run: Run) -> Any:
+        def select(run: Evaluation) -> Any:
             value = target(run)
             run.left -= 1
             if isinstance(value, dict):
@@ -91,10 +91,10 @@ class Builder:
             found = find_item(value, name)
             return find_item(value, escaped) if found is NONE else found
 
-        def test(run: Run) -> bool:
+        def test(run: Evaluation) -> bool:
             return find_field(target(run)) is not NONE
 
-        def find(run: Run) -> Optional:
+        def find(run: Evaluation) -> Optional:
             value = target(run)
             run.left -= 1
             return find_field(value)
@@ -116,7 +116,7 @@ class Builder:
         yes = self.build(node.yes)
         no = self.build(node.no)
 
-        def choose(run: Run) -> Any:
+        def choose(run: Evaluation) -> Any:
             chosen = condition(run)
             if chosen.__class__ is not bool:
                 raise no_overload()
@@ -129,7 +129,7 @@ class Builder:
     def _items(self, node: nodes.Items) -> Step:
         items = [(self.build(item), is_optional) for item, is_optional in node.items]
 
-        def make(run: Run) -> list[Any]:
+        def make(run: Evaluation) -> list[Any]:
             run.left -= LIST_COST
             return [value for item, is_optional in items for value in _given(item(run), is_optional)]
 
@@ -138,7 +138,7 @@ class Builder:
     def _entries(self, node: nodes.Entries) -> Step:
         entries = [(self.build(key), self.build(value), is_optional) for key, value, is_optional in node.entries]
 
-        def make(run: Run) -> dict[Any, Any]:
+        def make(run: Evaluation) -> dict[Any, Any]:
             run.left -= MAP_COST
             made: dict[Any, Any] = {}
             for key, value, is_optional in entries:
@@ -156,7 +156,7 @@ class Builder:
         struct = node.type
         assert isinstance(struct, StructType)
 
-        def make(run: Run) -> Any:
+        def make(run: Evaluation) -> Any:
             run.left -= STRUCT_COST
             made = {name: given for name, value, is_optional in fields for given in _given(value(run), is_optional)}
             return struct.build(made)
@@ -170,7 +170,7 @@ class Builder:
         (slot,), (body,) = self._with_variables((node.name,), (node.body,))
         assert body is not None
 
-        def bind(run: Run) -> Any:
+        def bind(run: Evaluation) -> Any:
             found = value(run)
             if kind:
                 if found.__class__ is not Optional:
@@ -185,7 +185,7 @@ class Builder:
         return bind
 
     def _with_variables(
-        self, names: tuple[str, ...], bodies: tuple[Node | None, ...]
+        self, names: tuple[str, ...], bodies: tuple[Expr | None, ...]
     ) -> tuple[list[int], list[Step | None]]:
         """Builds expressions in which new variables exist. Returns the slots of the variables, and the built expressions."""
         slots = [self.slots + at for at in range(len(names))]
@@ -199,14 +199,14 @@ class Builder:
     def _fold(self, node: nodes.Fold) -> Step:
         source = self.build(node.source)
         slots, (condition, result) = self._with_variables(node.names, (node.condition, node.result))
-        rounds = _rounds(source, slots)
+        iterations = _iterations(source, slots)
         if node.kind in ("all", "exists"):
             assert condition is not None
-            return _quantifier(rounds, condition, decisive=node.kind == "exists")
+            return _quantifier(iterations, condition, decisive=node.kind == "exists")
 
-        def chosen(run: Run) -> Iterator[Any]:
+        def chosen(run: Evaluation) -> Iterator[Any]:
             """The keys or indexes of the items for which the condition is true."""
-            for key in rounds(run):
+            for key in iterations(run):
                 holds = True if condition is None else condition(run)
                 if holds.__class__ is not bool:
                     raise no_overload()
@@ -217,15 +217,15 @@ class Builder:
             return lambda run: sum(1 for _ in chosen(run)) == 1
         assert result is not None
 
-        def make_list(run: Run) -> list[Any]:
+        def make_list(run: Evaluation) -> list[Any]:
             run.left -= LIST_COST
             return [result(run) for _ in chosen(run)]
 
-        def make_map(run: Run) -> dict[Any, Any]:
+        def make_map(run: Evaluation) -> dict[Any, Any]:
             run.left -= MAP_COST
             return {key: result(run) for key in chosen(run)}
 
-        def merge(run: Run) -> dict[Any, Any]:
+        def merge(run: Evaluation) -> dict[Any, Any]:
             made: dict[Any, Any] = {}
             for _ in chosen(run):
                 more = result(run)
@@ -241,13 +241,13 @@ class Builder:
         return {"list": make_list, "map": make_map, "entries": merge}[node.kind]
 
 
-def _rounds(source: Step, slots: list[int]) -> Callable[[Run], Iterator[Any]]:
+def _iterations(source: Step, slots: list[int]) -> Callable[[Evaluation], Iterator[Any]]:
     """Returns a generator that sets the variables of a macro for each item of its source, and yields the key or index."""
     is_pair = len(slots) == 2
     first = slots[0]
     last = slots[-1]
 
-    def rounds(run: Run) -> Iterator[Any]:
+    def iterations(run: Evaluation) -> Iterator[Any]:
         values = source(run)
         is_map = isinstance(values, dict)
         if not is_map and values.__class__ is not list:
@@ -262,15 +262,15 @@ def _rounds(source: Step, slots: list[int]) -> Callable[[Run], Iterator[Any]]:
                 variables[first] = key
             yield key
 
-    return rounds
+    return iterations
 
 
-def _quantifier(rounds: Callable[[Run], Iterator[Any]], condition: Step, *, decisive: bool) -> Step:
+def _quantifier(iterations: Callable[[Evaluation], Iterator[Any]], condition: Step, *, decisive: bool) -> Step:
     """`exists` (decisive: True) and `all` (False)."""
-    return lambda run: _decide(run, (condition for _ in rounds(run)), decisive)
+    return lambda run: _decide(run, (condition for _ in iterations(run)), decisive)
 
 
-def _decide(run: Run, steps: Iterable[Step], decisive: bool) -> bool:
+def _decide(run: Evaluation, steps: Iterable[Step], decisive: bool) -> bool:
     """Returns `decisive` if any step does, otherwise the opposite. Errors only count if no step returns `decisive`."""
     problem: EvaluationError | None = None
     for step in steps:

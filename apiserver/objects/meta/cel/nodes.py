@@ -1,92 +1,92 @@
-"""The syntax tree of an expression. Macros are nodes of their own."""
+"""The abstract syntax tree (AST) of a CEL expression. Macros are nodes of their own."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from typing import Any
 
-from apiserver.objects.meta.cel.types import DYN, Type
+from apiserver.objects.meta.cel.types import DYN, CelType
 
 
 @dataclass
-class Node:
+class Expr:
     """at: the position in the source, in characters. type: set by the checker."""
 
     at: int
-    type: Type = field(default=DYN, init=False)
+    type: CelType = field(default=DYN, init=False)
 
 
 @dataclass
-class Literal(Node):
+class Literal(Expr):
     value: Any
 
 
 @dataclass
-class Name(Node):
+class Name(Expr):
     name: str
 
 
 @dataclass
-class Select(Node):
+class Select(Expr):
     """`target.name`. is_optional: `target.?name`; is_test: `has(target.name)`."""
 
-    target: Node
+    target: Expr
     name: str
     is_optional: bool = False
     is_test: bool = False
 
 
 @dataclass
-class Call(Node):
+class Call(Expr):
     """A call of a function, a method or an operator (such as `_+_`). overloads: the possible ones, set by the checker."""
 
     name: str
-    target: Node | None
-    arguments: list[Node]
+    target: Expr | None
+    arguments: list[Expr]
     overloads: list[Any] = field(default_factory=list, init=False)
 
 
 @dataclass
-class Logic(Node):
+class Logic(Expr):
     """Terms that are joined by `||` (is_or) or by `&&`."""
 
     is_or: bool
-    terms: list[Node]
+    terms: list[Expr]
 
 
 @dataclass
-class Choice(Node):
+class Choice(Expr):
     """`condition ? yes : no`"""
 
-    condition: Node
-    yes: Node
-    no: Node
+    condition: Expr
+    yes: Expr
+    no: Expr
 
 
 @dataclass
-class Items(Node):
+class Items(Expr):
     """`[a, ?b]`: (item, whether it is optional)"""
 
-    items: list[tuple[Node, bool]]
+    items: list[tuple[Expr, bool]]
 
 
 @dataclass
-class Entries(Node):
+class Entries(Expr):
     """`{a: b, ?c: d}`: (key, value, whether it is optional)"""
 
-    entries: list[tuple[Node, Node, bool]]
+    entries: list[tuple[Expr, Expr, bool]]
 
 
 @dataclass
-class Struct(Node):
-    """`Type{field: value, ?field: value}`"""
+class Struct(Expr):
+    """`CelType{field: value, ?field: value}`"""
 
     name: str
-    fields: list[tuple[str, Node, bool]]
+    fields: list[tuple[str, Expr, bool]]
 
 
 @dataclass
-class Fold(Node):
+class Fold(Expr):
     """A macro that loops over a list or map.
 
     kind: all, exists, one, list, map or entries (merges the maps that `result` returns).
@@ -94,17 +94,17 @@ class Fold(Node):
     """
 
     kind: str
-    source: Node
+    source: Expr
     names: tuple[str, ...]
-    condition: Node | None
-    result: Node | None
+    condition: Expr | None
+    result: Expr | None
 
 
 @dataclass
-class Bind(Node):
+class Bind(Expr):
     """cel.bind(name, value, body), and with `optional` value.optMap(name, body) or optFlatMap."""
 
     name: str
-    value: Node
-    body: Node
+    value: Expr
+    body: Expr
     optional: str = ""

@@ -1,4 +1,4 @@
-"""Parses expressions into syntax trees (nodes.py).
+"""Parses CEL expressions into syntax trees (nodes.py).
 
 Source: the grammar of the Common Expression Language (cel-spec, doc/langdef.md), with the optional syntax and the macros that
 Kubernetes supports.
@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, NoReturn, TypeVar
 
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.errors import CompileError
-from apiserver.objects.meta.cel.nodes import Node
+from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import KEYWORDS
 from apiserver.objects.meta.cel.values import Uint
 
@@ -23,7 +23,7 @@ MAX_DEPTH = 250
 MAX_LENGTH = 100_000
 """Maximum length of an expression in characters, as in cel-go."""
 MAX_DIGITS = 1000
-"""A longer integer is too large. Python refuses to parse some of them."""
+"""A longer integer literal is out of range. Python's `int` rejects very long ones."""
 
 _TOKENS = re.compile(
     r"""(?P<space>\s+|//[^\n]*)
@@ -68,8 +68,8 @@ class Token(NamedTuple):
 BIND = "cel.bind"
 
 
-def parse(source: str, *, binds: bool = False) -> Node:
-    """binds: whether there is the macro `cel.bind`. Raises CompileError."""
+def parse(source: str, *, binds: bool = False) -> Expr:
+    """Parses an expression. binds: whether the macro `cel.bind` is enabled. Raises CompileError."""
     if len(source) > MAX_LENGTH:
         why = f"expression code point size exceeds limit: size: {len(source)}, limit {MAX_LENGTH}"
         raise CompileError(why, "", 0)
@@ -99,7 +99,7 @@ class _Parser:
         self._next = 0
         self._depth = 0
 
-    def parse(self) -> Node:
+    def parse(self) -> Expr:
         found = self._expression()
         if self._token.kind != "end":
             self._fail_at_token("<EOF>", self._following.kind == "end")
@@ -124,7 +124,7 @@ class _Parser:
         return token.text in marks and token.kind in ("mark", "name")
 
     def _takes(self, mark: str) -> bool:
-        """Takes the next token if it is this mark. Returns whether it is."""
+        """Consumes the next token if it is this punctuation mark. Returns whether it did."""
         if not self._is(mark):
             return False
         self._next += 1
@@ -145,7 +145,7 @@ class _Parser:
 
     # ---- expressions ----
 
-    def _expression(self) -> Node:
+    def _expression(self) -> Expr:
         self._depth += 1
         if self._depth > MAX_DEPTH:
             raise RecursionError
@@ -158,14 +158,14 @@ class _Parser:
         self._depth -= 1
         return found
 
-    def _logic(self, is_or: bool) -> Node:
+    def _logic(self, is_or: bool) -> Expr:
         mark = "||" if is_or else "&&"
         terms, at = [self._logic(is_or=False) if is_or else self._binary(1)], self._token.at
         while self._takes(mark):
             terms.append(self._logic(is_or=False) if is_or else self._binary(1))
         return terms[0] if len(terms) == 1 else nodes.Logic(at, is_or, terms)
 
-    def _binary(self, level: int) -> Node:
+    def _binary(self, level: int) -> Expr:
         left, chained = self._unary(), 0
         while self._token.kind in ("mark", "name") and _BINARY.get(self._token.text, 0) >= level:
             operator = self._take()
@@ -177,7 +177,7 @@ class _Parser:
             left = nodes.Call(operator.at, name, None, [left, right])
         return left
 
-    def _unary(self) -> Node:
+    def _unary(self) -> Expr:
         if not self._is("!", "-"):
             return self._members(self._primary())
         operator = self._take()
@@ -190,7 +190,7 @@ class _Parser:
         self._depth -= 1
         return nodes.Call(operator.at, f"{operator.text}_", None, [operand])
 
-    def _members(self, found: Node) -> Node:
+    def _members(self, found: Expr) -> Expr:
         """Parses the fields, methods and indexes after a value."""
         chained = 0
         while self._is(".", "["):
@@ -216,7 +216,7 @@ class _Parser:
             self._fail_at_token("IDENTIFIER", self._following.kind == "name")
         return self._take().text
 
-    def _primary(self) -> Node:
+    def _primary(self) -> Expr:
         token = self._take()
         if token.kind == "text":
             return nodes.Literal(token.at, self._text(token))
@@ -241,7 +241,7 @@ class _Parser:
             self._fail_at_token(_STARTS_TEXT, can_start)
         return self._named(self._take())  # a name from the root
 
-    def _named(self, token: Token) -> Node:
+    def _named(self, token: Token) -> Expr:
         if token.text in KEYWORDS:
             raise CompileError(f"reserved identifier: {token.text}", self._source, token.at)
         if self._is("("):
@@ -259,7 +259,7 @@ class _Parser:
         self._next = start
         return nodes.Name(token.at, token.text)
 
-    def _list(self, end: str) -> list[tuple[Node, bool]]:
+    def _list(self, end: str) -> list[tuple[Expr, bool]]:
         """Parses items up to the closing bracket. Returns (item, whether it is optional) for each."""
         found = []
         while not self._takes(end):
@@ -269,11 +269,11 @@ class _Parser:
                 self._expect(",")
         return found
 
-    def _arguments(self) -> list[Node]:
+    def _arguments(self) -> list[Expr]:
         self._expect("(")
         return [each for each, _ in self._list(")")]
 
-    def _entries(self, parse_key: Callable[[], Key]) -> list[tuple[Key, Node, bool]]:
+    def _entries(self, parse_key: Callable[[], Key]) -> list[tuple[Key, Expr, bool]]:
         """Parses entries up to the closing brace. Returns (key, value, whether it is optional) for each."""
         found = []
         while not self._takes("}"):
@@ -287,14 +287,14 @@ class _Parser:
 
     # ---- macros ----
 
-    def _has(self, argument: Node, at: int) -> Node:
+    def _has(self, argument: Expr, at: int) -> Expr:
         if not isinstance(argument, nodes.Select) or argument.is_optional:
             raise CompileError("invalid argument to has() macro", self._source, at)
         argument.is_test, argument.at = True, at  # cel-go's errors show the macro
         return argument
 
-    def _method(self, target: Node, name: str) -> Node:
-        """Parses a method, a function whose name has several parts, or a macro."""
+    def _method(self, target: Expr, name: str) -> Expr:
+        """Parses a method call, a call of a function with a qualified name, or a macro."""
         at = self._token.at
         arguments = self._arguments()
         fold = _FOLDS.get((name, len(arguments)))
@@ -313,7 +313,7 @@ class _Parser:
             return nodes.Bind(at, self._variable(arguments[0]), target, arguments[1], optional=name)
         return nodes.Call(at, name, target, arguments)
 
-    def _variable(self, node: Node) -> str:
+    def _variable(self, node: Expr) -> str:
         if not isinstance(node, nodes.Name):
             raise CompileError("argument must be a simple name", self._source, node.at)
         return node.name

@@ -1,4 +1,4 @@
-"""Compiles expressions, and evaluates them within cost limits."""
+"""Compiles CEL expressions to programs, and evaluates them within cost limits."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from apiserver.objects.meta.cel.checker import Checker, Structs
 from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError, join_errors
 from apiserver.objects.meta.cel.evaluator import Builder
 from apiserver.objects.meta.cel.functions import functions
-from apiserver.objects.meta.cel.nodes import Node
+from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.parser import BIND, MAX_DEPTH, parse
-from apiserver.objects.meta.cel.types import Type
-from apiserver.objects.meta.cel.values import Run
+from apiserver.objects.meta.cel.types import CelType
+from apiserver.objects.meta.cel.values import Evaluation
 
 MAX_CALL_COST = 1_000_000
 """The limit for one evaluation; Kubernetes' PerCallLimit."""
@@ -27,7 +27,7 @@ _SLOW = re.compile(r"\b(distinct|sets|findAll)\b")
 
 
 class Budget:
-    """The cost limit for all expressions about one object. left: the rest; below 0 after an expression has exceeded it."""
+    """The cost budget for all expressions on one object. left: the remainder; negative once it was exceeded."""
 
     __slots__ = ("left",)
 
@@ -36,11 +36,11 @@ class Budget:
 
 
 class Program:
-    """A compiled expression. type: of its result."""
+    """A compiled expression. type: its result type."""
 
     __slots__ = ("_run", "_slots", "source", "type")
 
-    def __init__(self, source: str, node: Node, variables: Mapping[str, Type]) -> None:
+    def __init__(self, source: str, node: Expr, variables: Mapping[str, CelType]) -> None:
         builder = Builder(variables)
         self.source = source
         self.type = node.type
@@ -53,11 +53,11 @@ class Program:
         return not self._slots and len(self.source) <= MAX_QUICK and not _SLOW.search(self.source)
 
     def evaluate(self, data: dict[str, Any], budget: Budget) -> Any:
-        """data: the variables. Raises EvaluationError, or CostError if the expression exceeds a cost limit."""
+        """Evaluates the program with the variables in `data`. Raises EvaluationError, or CostError above a cost limit."""
         if budget.left < 0:
             raise CostError
         allowed = min(MAX_CALL_COST, budget.left)
-        run = Run(data, self._slots, allowed)
+        run = Evaluation(data, self._slots, allowed)
         try:
             return self._run(run)
         except RecursionError:
@@ -70,8 +70,8 @@ def _no_structs(name: str) -> None:
     return None
 
 
-def check_types(source: str, variables: Mapping[str, Type], structs: Structs = _no_structs) -> Node:
-    """The checked syntax tree. There is the macro `cel.bind` if BIND is one of the variables. Raises CompileError."""
+def check_types(source: str, variables: Mapping[str, CelType], structs: Structs = _no_structs) -> Expr:
+    """Parses and type-checks an expression. BIND among the variables enables `cel.bind`. Raises CompileError."""
     node = parse(source, binds=BIND in variables)
     checker = Checker(source, functions(), variables, structs)
     try:
@@ -87,13 +87,13 @@ def _too_deep(source: str) -> CompileError:
     return CompileError(f"expression recursion limit exceeded: {MAX_DEPTH}", source, 0)
 
 
-def compile_expression(source: str, variables: Mapping[str, Type], structs: Structs = _no_structs) -> Program:
-    """variables: their names and types. structs: finds the types of `Name{…}`. Raises CompileError."""
+def compile_expression(source: str, variables: Mapping[str, CelType], structs: Structs = _no_structs) -> Program:
+    """Compiles an expression. variables: their types by name. structs: resolves `Name{…}`. Raises CompileError."""
     return build_program(source, check_types(source, variables, structs), variables)
 
 
-def build_program(source: str, node: Node, variables: Mapping[str, Type]) -> Program:
-    """node: from `check_types`. Raises CompileError."""
+def build_program(source: str, node: Expr, variables: Mapping[str, CelType]) -> Program:
+    """Builds the program for a tree from `check_types`. Raises CompileError."""
     try:
         return Program(source, node, variables)
     except RecursionError:

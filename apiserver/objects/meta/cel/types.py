@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any
 
 
-class Type:
+class CelType:
     """name: as CEL prints it; a single letter is a type variable. parameters: the types of items, or of keys and values.
 
     size: maximum number of items or characters of a value, for estimates of costs; None: unknown.
@@ -15,7 +15,7 @@ class Type:
 
     __slots__ = ("name", "parameters", "size")
 
-    def __init__(self, name: str, *parameters: Type, size: int | None = None) -> None:
+    def __init__(self, name: str, *parameters: CelType, size: int | None = None) -> None:
         self.name = name
         self.parameters = parameters
         self.size = size
@@ -24,7 +24,7 @@ class Type:
         return f"{self.name}({', '.join(map(str, self.parameters))})" if self.parameters else self.name
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Type) and self.name == other.name and self.parameters == other.parameters
+        return isinstance(other, CelType) and self.name == other.name and self.parameters == other.parameters
 
     def __hash__(self) -> int:
         return hash(self.name)
@@ -46,7 +46,7 @@ def escape_keyword(name: str) -> str:
     return f"__{name}__" if name in KEYWORDS else name
 
 
-class StructType(Type):
+class StructType(CelType):
     """The type of an object with known fields.
 
     fields: None: any names are allowed. build: returns the value of `Name{field: value}`, given its fields.
@@ -55,23 +55,23 @@ class StructType(Type):
     __slots__ = ("build", "fields")
 
     def __init__(
-        self, name: str, fields: Mapping[str, Type] | None, build: Callable[[dict[str, Any]], Any] = dict
+        self, name: str, fields: Mapping[str, CelType] | None, build: Callable[[dict[str, Any]], Any] = dict
     ) -> None:
         super().__init__(name)
         self.fields = fields
         self.build = build
 
-    def find_field(self, name: str) -> Type | None:
+    def find_field(self, name: str) -> CelType | None:
         return DYN if self.fields is None else self.fields.get(name) or self.fields.get(escape_keyword(name))
 
 
 @lru_cache(maxsize=1024)
-def parse_type(text: str) -> Type:
-    """Parses the text of a type, such as "map(string, list(int))"."""
+def parse_type(text: str) -> CelType:
+    """Parses a type name, such as "map(string, list(int))"."""
     name, opening, inner = text.partition("(")
     if not opening:
-        return _KNOWN.get(name) or Type(name)
-    return Type(name, *(parse_type(each) for each in split_types(inner[:-1])))
+        return _KNOWN.get(name) or CelType(name)
+    return CelType(name, *(parse_type(each) for each in split_types(inner[:-1])))
 
 
 def split_types(text: str) -> list[str]:
@@ -86,11 +86,11 @@ def split_types(text: str) -> list[str]:
 
 
 DYN, BOOL, INT, UINT, DOUBLE, STRING, BYTES, NULL = (
-    Type(name) for name in ("dyn", "bool", "int", "uint", "double", "string", "bytes", "null")
+    CelType(name) for name in ("dyn", "bool", "int", "uint", "double", "string", "bytes", "null")
 )
-TIMESTAMP = Type("google.protobuf.Timestamp")
-DURATION = Type("google.protobuf.Duration")
-TYPE = Type("type")
+TIMESTAMP = CelType("google.protobuf.Timestamp")
+DURATION = CelType("google.protobuf.Duration")
+TYPE = CelType("type")
 LIST = "list"
 MAP = "map"
 OPTIONAL = "optional_type"
@@ -101,7 +101,7 @@ _KNOWN = {
 _NEVER_NULL = ("bool", "int", "uint", "double", "string", "bytes", "list", "map", "type")
 
 
-def fits(wanted: Type, found: Type, bound: dict[str, Type]) -> bool:
+def fits(wanted: CelType, found: CelType, bound: dict[str, CelType]) -> bool:
     """Whether a value of type `found` is accepted where `wanted` is expected. bound: the known type variables; it is updated."""
     if "dyn" in (wanted.name, found.name):
         return True
@@ -120,8 +120,8 @@ def fits(wanted: Type, found: Type, bound: dict[str, Type]) -> bool:
     )
 
 
-def fill(type_: Type, bound: Mapping[str, Type]) -> Type:
+def fill(type_: CelType, bound: Mapping[str, CelType]) -> CelType:
     """Replaces the variables in a type by their values; by dyn if they have none."""
     if type_.is_variable:
         return bound.get(type_.name, DYN)
-    return Type(type_.name, *(fill(each, bound) for each in type_.parameters)) if type_.parameters else type_
+    return CelType(type_.name, *(fill(each, bound) for each in type_.parameters)) if type_.parameters else type_

@@ -1,4 +1,4 @@
-"""Classes for values that JSON does not have, and the comparison of values.
+"""CEL runtime values that JSON does not have, and CEL equality.
 
 Lists are Python lists, maps and objects are dicts, null is None. Values of other types have classes with a `cel_type`.
 """
@@ -23,7 +23,7 @@ from apiserver.objects.meta.cel.types import (
     TIMESTAMP,
     TYPE,
     UINT,
-    Type,
+    CelType,
 )
 
 
@@ -49,7 +49,7 @@ class Optional:
     """A value that may be missing. NONE is the missing value."""
 
     __slots__ = ("value",)
-    cel_type = Type(OPTIONAL, DYN)
+    cel_type = CelType(OPTIONAL, DYN)
 
     def __init__(self, value: Any) -> None:
         self.value = value
@@ -57,16 +57,16 @@ class Optional:
 
 NONE = Optional(None)
 
-_TYPES: dict[type, Type] = {
-    bool: BOOL, int: INT, float: DOUBLE, str: STRING, bytes: BYTES, type(None): NULL, list: Type(LIST, DYN),
-    dict: Type(MAP, DYN, DYN), Type: TYPE,
+_TYPES: dict[type, CelType] = {
+    bool: BOOL, int: INT, float: DOUBLE, str: STRING, bytes: BYTES, type(None): NULL, list: CelType(LIST, DYN),
+    dict: CelType(MAP, DYN, DYN), CelType: TYPE,
 }  # fmt: skip
 _NUMBERS = (int, float, Uint)
 
 
-def class_type(kind: type) -> Type:
+def class_type(kind: type) -> CelType:
     """The type of the values of a Python class."""
-    found: Type | None = _TYPES.get(kind) or getattr(kind, "cel_type", None)
+    found: CelType | None = _TYPES.get(kind) or getattr(kind, "cel_type", None)
     return found or next(type_ for base, type_ in _TYPES.items() if issubclass(kind, base))
 
 
@@ -76,10 +76,10 @@ def go_name(kind: type) -> str:
     return f"cel.{name}" if package else f"types.{name.capitalize()}"
 
 
-class Run:
+class Evaluation:
     """One evaluation of an expression.
 
-    data: the variables by name. slots: the variables of macros. left: the remaining cost limit, which calls and loops check.
+    data: the variables by name. slots: the variables of macros. left: the remaining budget, which calls and loops check.
     patterns: the first regular expressions that were used.
     """
 
@@ -98,7 +98,7 @@ class Run:
             raise CostError
 
 
-def equal(left: Any, right: Any, run: Run) -> bool:
+def equal(left: Any, right: Any, run: Evaluation) -> bool:
     """Compares two values with CEL's rules: 1 == 1.0, but 1 != true. Costs 0.1 for each character, 1 for each value in lists."""
     kind, other = left.__class__, right.__class__
     if kind is not other and not (kind in _NUMBERS and other in _NUMBERS):

@@ -1,4 +1,4 @@
-"""Structural schemas: reads the openAPIV3Schema of custom resources, and applies it to their objects.
+"""Structural schemas: parses the openAPIV3Schema of a CRD, and applies it to custom resources.
 
 schema, rules        read a schema, and check the schema itself
 values, lists        validate objects

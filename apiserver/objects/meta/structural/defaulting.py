@@ -1,4 +1,4 @@
-"""Sets the defaults of a schema, and removes nulls that the schema does not allow.
+"""Defaulting of custom resources: sets the defaults of a schema, and drops nulls that it does not allow.
 
                                                                                    set_defaults     drop_nulls
     {"size": null} with size: {"type": "integer", "default": 1}                    {"size": 1}      {"size": null}

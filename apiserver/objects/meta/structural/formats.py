@@ -1,4 +1,4 @@
-"""Checks whether strings have the `format` in a schema. Unknown formats are ignored.
+"""Validates strings against the `format` of a schema. Unknown formats are ignored.
 
 Source of the list: the formats that apiextensions/v1 supports in Kubernetes 1.36.
 """
@@ -35,8 +35,8 @@ def _is_uri(text: str) -> bool:
     return bool(_PRINTABLE_URI.fullmatch(text)) and not any(char <= " " or char == "\x7f" for char in text)
 
 
-def _can(parse: Callable[[str], object], mark: str = "") -> Callable[[str], bool]:
-    """Whether a function can parse a text, which contains the mark."""
+def _parses(parse: Callable[[str], object], mark: str = "") -> Callable[[str], bool]:
+    """Returns a predicate: whether a string contains `mark` and `parse` accepts it."""
 
     def check(text: str) -> bool:
         try:
@@ -101,9 +101,9 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "uri": _is_uri,
     "email": lambda text: _EMAIL.fullmatch(text) is not None,
     "hostname": lambda text: len(text) <= 253 and _HOSTNAME.fullmatch(text) is not None,
-    "ipv4": _can(lambda text: parse_ip(without_zeros(text)), "."),
-    "ipv6": _can(parse_ip, ":"),
-    "cidr": _can(lambda text: parse_cidr(without_zeros(text))),
+    "ipv4": _parses(lambda text: parse_ip(without_zeros(text)), "."),
+    "ipv6": _parses(parse_ip, ":"),
+    "cidr": _parses(lambda text: parse_cidr(without_zeros(text))),
     "mac": lambda text: _MAC.fullmatch(text) is not None,
     "uuid": _matches(_UUID % ("[0-9a-f]", "[0-9a-f]")),
     "uuid3": _matches(_UUID % ("3", "[0-9a-f]")),
@@ -119,9 +119,9 @@ FORMATS: dict[str, Callable[[str], bool]] = {
         r"rgb\(\s*(0|[1-9]\d?|1\d\d?|2[0-4]\d|25[0-5])\s*,\s*(0|[1-9]\d?|1\d\d?|2[0-4]\d|25[0-5])\s*,"
         r"\s*(0|[1-9]\d?|1\d\d?|2[0-4]\d|25[0-5])\s*\)"
     ),
-    "byte": _can(partial(b64decode, validate=True)),
+    "byte": _parses(partial(b64decode, validate=True)),
     "password": lambda text: True,
-    "date": lambda text: len(text) == 10 and _can(date.fromisoformat)(text),
+    "date": lambda text: len(text) == 10 and _parses(date.fromisoformat)(text),
     "duration": _is_duration,
     "datetime": _is_date_time,
     "date-time": _is_date_time,

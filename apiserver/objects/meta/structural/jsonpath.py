@@ -1,7 +1,7 @@
-"""JSONPath as kubectl and the API server read it, for the paths of printer columns; and the paths of fields.
+"""Kubernetes' JSONPath dialect, for printer columns, and simple field paths.
 
 Python's JSONPath libraries (python-jsonpath, jsonpath-ng) follow the standard, which rejects much that is in published
-CustomResourceDefinitions, such as escaped dots (.metadata.labels.app\\.kubernetes\\.io/name) and `[]`, the first item.
+CRDs, such as escaped dots (.metadata.labels.app\\.kubernetes\\.io/name) and `[]`, the first item.
 
 .spec.replicas   .spec.*   .status.conditions[?(@.type=="Ready")].status
 .items[0]   .items[]   .items[-1]   .items[0:2]   .items[0,2]   .items[*].name   ..name
@@ -9,7 +9,7 @@ CustomResourceDefinitions, such as escaped dots (.metadata.labels.app\\.kubernet
 find = compile_path('.status.conditions[?(@.type=="Ready")].status')
 find(obj)  # ["True"]: all values that were found
 
-Source of the rules: client-go util/jsonpath. A dot in ['a.b'] separates fields, too, and text after a } is ignored.
+Upstream: client-go util/jsonpath. A dot in ['a.b'] separates fields, too, and text after a } is ignored.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class PathError(ValueError):
 
 
 class _NoValueError(Exception):
-    """The path does not fit the value: it has an index, but there is no list. It then finds nothing at all."""
+    """The path does not match the value's structure, such as an index without a list. It then yields no results."""
 
 
 def compile_path(text: str) -> Callable[[Any], list[Any]]:
@@ -137,7 +137,7 @@ def _match(pattern: re.Pattern[str], text: str, at: int) -> re.Match[str]:
 
 
 def _constant(text: str, at: int) -> tuple[Step, int]:
-    """A text, number or boolean, as in filters. Other words cannot be evaluated."""
+    """Parses a string, number or boolean, as in filters. Other words cannot be evaluated."""
     if text[at] in "'\"":
         quoted = _TEXT.match(text, at)
         if quoted is None:
@@ -156,7 +156,7 @@ def _constant(text: str, at: int) -> tuple[Step, int]:
 
 
 def _bracket(inside: str) -> list[Step]:
-    """inside: [ and ]."""
+    """Parses the content between [ and ]."""
     if "," in inside:
         return [_union([_bracket(part.strip(" ")) for part in inside.split(",")])]
     if len(inside) > 1 and inside[0] == inside[-1] == "'" and "'" not in inside[1:-1]:

@@ -1,4 +1,4 @@
-"""Finds repeated items in lists with x-kubernetes-list-type `set` or `map`."""
+"""Finds duplicate items in lists with x-kubernetes-list-type `set` or `map`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 
 
 def find_duplicates(value: Any, schema: Schema, path: str = "") -> Causes:
-    """One cause for each repeated item, with the path of its first repetition."""
+    """One cause for each duplicate item, with the path of its second occurrence."""
     if not _has_unique_lists(schema):
         return
     if isinstance(value, dict):
@@ -25,9 +25,9 @@ def find_duplicates(value: Any, schema: Schema, path: str = "") -> Causes:
                     yield from find_duplicates(inner, schema.additional, at(path, key))
     elif isinstance(value, list):
         if schema.list_type == SET:
-            yield from _repeated(value, path)
+            yield from _duplicates(value, path)
         elif schema.list_type == MAP:
-            yield from _repeated_keys(value, schema.list_keys, path)
+            yield from _duplicate_keys(value, schema.list_keys, path)
         if schema.items is not None:
             for index, item in enumerate(value):
                 if isinstance(item, dict | list):
@@ -41,15 +41,15 @@ def _has_unique_lists(schema: Schema) -> bool:
     return schema.holds_unique
 
 
-def _repeated_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Causes:
+def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Causes:
     for index, item in enumerate(items):
         if item is not None and not isinstance(item, dict):
             return [invalid(at(path, index), item, "must be an object for an array of list-type map")]
     found = [{key: item[key] for key in keys if key in item} if item else {} for item in items]
-    return _repeated(found, path)
+    return _duplicates(found, path)
 
 
-def _repeated(items: list[Any], path: str) -> Causes:
+def _duplicates(items: list[Any], path: str) -> Causes:
     seen: Counter[bytes] = Counter()
     for index, item in enumerate(items):
         text = orjson.dumps(item, option=orjson.OPT_SORT_KEYS)

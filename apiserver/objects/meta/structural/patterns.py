@@ -1,6 +1,6 @@
-"""Compiles regular expressions from users, which are in schemas and CEL rules.
+"""Compiles the user-supplied regular expressions of schemas and CEL rules with RE2.
 
-They are matched by RE2, which has Go's syntax, and takes time proportional to the text and the pattern. Python's `re` could take
+RE2 has Go's syntax, and takes time proportional to the input and the pattern. Python's `re` could take
 years for a pattern such as ^(a|a?)+$.
 """
 

@@ -1,4 +1,4 @@
-"""Removes fields that are not in a schema.
+"""Pruning of custom resources: removes fields that are not in the schema.
 
 x-kubernetes-preserve-unknown-fields keeps them, but unknown fields inside known ones are still removed. apiVersion, kind and
 metadata of whole objects are always kept.

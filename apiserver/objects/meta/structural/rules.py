@@ -1,9 +1,9 @@
-"""Checks schemas: they have to be structural, and may only use the parts of OpenAPI v3 that Kubernetes supports.
+"""Validates CRD schemas: they must be structural, and use only the subset of OpenAPI v3 that Kubernetes supports.
 
 Structural means that the type of each field is specified outside of allOf, anyOf, oneOf and not; these may only restrict the
 values of fields that are specified outside. The only exception is int-or-string, whose two types are in anyOf.
 
-Texts: Kubernetes 1.36, apiextensions/v1 and its package for structural schemas.
+Upstream: Kubernetes 1.36, apiextensions/v1 and its package for structural schemas.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def check_schema(schema: Object, path: str) -> list[Cause]:
     if schema.get("nullable"):
         causes.append(forbidden(child(path, "nullable"), "nullable cannot be true at the root"))
     if any(cause.message.endswith(_NOT_SUPPORTED) for cause in causes):
-        return causes  # Kubernetes cannot tell then whether the schema is structural
+        return causes  # Kubernetes then cannot tell whether the schema is structural
     if not causes and _names_a_version(schema):
         return [invalid(path, "", "OpenAPIV3Schema 'schema' is not supported")]
     return check_structural(schema, path) + causes
@@ -88,7 +88,7 @@ def _operators(schema: Object) -> Iterable[tuple[str, Object]]:
         yield "not", schema["not"]
 
 
-# Supported parts of OpenAPI -------------------------------------------------------------------------------------------
+# Supported OpenAPI features -------------------------------------------------------------------------------------------
 
 
 def _check_node(schema: Object, path: str, *, is_root: bool, no_default: str) -> Causes:
@@ -356,6 +356,6 @@ def _is_known(nested: Object, outside: Object | None, path: str, because: str) -
 
 
 def describe(causes: list[Cause]) -> str:
-    """The causes as one text, for the message of a condition."""
+    """The causes as one string, for the message of a condition."""
     texts = [f"{cause.field}: {cause.message}" for cause in causes]
     return texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]"

@@ -2,7 +2,7 @@
 
     schema = Schema({"type": "object", "properties": {"size": {"type": "integer", "default": 1}}})
 
-This module ignores invalid parts of a schema; `rules` reports them.
+This module ignores invalid keywords in a schema; `rules` reports them.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ MAP = "map"
 
 
 class Schema:
-    """A schema or a part of it. source: an openAPIV3Schema with correct types.
+    """A schema or subschema. source: an openAPIV3Schema with correct types.
 
     types: of the value; two for int-or-string, none if the schema has no type.
     additional: the schema of additionalProperties; allows_additional: whether there may be any.
-    holds_…: whether this schema, or one inside it, has such a part; None: not determined yet.
+    holds_…: whether this schema, or one inside it, has such a keyword; None: not determined yet.
     """
 
     __slots__ = (

@@ -1,4 +1,4 @@
-"""Validates values against a schema, with the texts of kube-apiserver.
+"""Validates custom resources against their schema, with kube-apiserver's messages.
 
     find_causes({"size": "x"}, schema, "spec")
         [Cause("FieldValueTypeInvalid", 'Invalid value: "string": spec.size in body must be of type integer: "string"', …)]
@@ -35,7 +35,7 @@ def find_causes(value: Any, schema: Schema, path: str = "") -> list[Cause]:
 
 
 def find_causes_of_change(value: Any, old: Any, schema: Schema) -> list[Cause]:
-    """The errors of a changed value, without those in unchanged parts."""
+    """The errors of a changed value, without those in unchanged fields."""
     if not find_causes(value, schema):  # the usual case, which needs no comparison
         return []
     causes: list[Cause] = []

@@ -28,7 +28,7 @@ Object = dict[str, Any]
 NOW = 1_700_000_000.0
 
 GOLDEN_DEFAULTS = json.loads((Path(__file__).parent / "testdata" / "golden_defaults.json").read_text())["interactions"]
-"""What kube-apiserver 1.36 answered to minimal objects, with what has changed since."""
+"""The responses of kube-apiserver 1.36 to minimal objects, adjusted for later changes."""
 SINCE_1_36: dict[str, tuple[str, Any]] = {
     "create CSINode": ("status", {}),  # 1.37: a new field; Go always writes a struct without omitzero
     "create StatefulSet": ("spec.updateStrategy.rollingUpdate.maxUnavailable", 1),  # 1.37: on by default
@@ -42,7 +42,7 @@ MINIMAL = {body["kind"]: body for body in map(json.loads, _NEWER)} | MINIMAL
 
 
 def ago(seconds: float) -> str:
-    """The time so many seconds before NOW, the time at which table rows are computed."""
+    """The time this many seconds before NOW, the time at which table rows are computed."""
     return format_time(NOW - seconds)
 
 
@@ -189,7 +189,7 @@ def accepted(text: str) -> Callable[[Object], None]:
 
 
 def problems(name: str, body: Object) -> list[str]:
-    """What is wrong with a new object: "field: message"."""
+    """The validation errors of a new object, as "field: message"."""
     resource = find(name)
     obj = decoded(resource, {"metadata": {"name": "x"}, **deep_copy(body)})
     resource.prepare_create(obj)

@@ -1,6 +1,6 @@
 """The hooks of all kinds never raise an exception, whatever a client sends.
 
-Real objects are damaged at random: fields are removed, emptied, replaced or repeated. Decoding may reject such an object with
+Real objects are damaged at random: fields are removed, emptied, replaced or duplicated. Decoding may reject such an object with
 a StatusError. Otherwise all hooks of a create and an update run, and validation returns the errors.
 """
 
@@ -52,10 +52,10 @@ def damaged_objects(draw: st.DrawFn) -> dict[str, Any]:
         if not places:
             break
         container, key = draw(st.sampled_from(places))
-        action = draw(st.sampled_from(["remove", "replace", "repeat"]))
+        action = draw(st.sampled_from(["remove", "replace", "duplicate"]))
         if action == "remove":
             del container[key]
-        elif action == "repeat" and isinstance(container, list):
+        elif action == "duplicate" and isinstance(container, list):
             container.append(deep_copy(container[key]))
         else:
             container[key] = deep_copy(draw(REPLACEMENTS))

@@ -68,7 +68,7 @@ def _create(interaction: dict[str, Any], uid: str = "") -> dict[str, Any]:
     return served.from_hub(obj)
 
 
-# These functions remove what other parts of the server have set in the recorded responses.
+# These functions remove what other server components have set in the recorded responses.
 
 
 def _remove_service_account(pod: dict[str, Any]) -> None:

@@ -15,10 +15,10 @@ from apiserver.objects.meta.apply_merge import find_problems
 from apiserver.objects.meta.compare import compare
 from apiserver.objects.meta.field_set import set_of_path, union
 from apiserver.objects.meta.managed_fields import (
-    Writer,
+    WriteContext,
     apply_configuration,
     create_entries,
-    equal_but_for_times,
+    equal_ignoring_times,
     update_entries,
 )
 from apiserver.objects.meta.shape import shape_of
@@ -69,7 +69,7 @@ STATUS = {"f:status": {}}
 
 
 def writer(name="one", now="2026-01-01T00:00:01Z", **more):
-    return Writer(name, "ex/v1", more.pop("subresource", ""), now, **{"reset": STATUS, **more})
+    return WriteContext(name, "ex/v1", more.pop("subresource", ""), now, **{"reset": STATUS, **more})
 
 
 def thing(**parts):
@@ -84,7 +84,7 @@ def apply(live, config, name="one", **more):
 
 
 def update(live, name="other", now="2026-01-01T00:00:02Z", **parts):
-    """Replaces parts of an object as the manager `name`. Returns the object with its managedFields."""
+    """Replaces fields of an object as the manager `name`. Returns the object with its managedFields."""
     obj = bare({**live, **parts})
     entries = update_entries(SHAPE, live, obj, writer(name, now))
     return {**obj, "metadata": {**obj["metadata"], "managedFields": entries}}
@@ -480,8 +480,8 @@ def test_updates_without_changes_keep_all_entries(first, second):
 
 def test_entries_can_be_compared_without_their_times():
     entry = {"manager": "x", "operation": "Update", "time": "1"}
-    assert equal_but_for_times([entry], [{**entry, "time": "2"}])
-    assert not equal_but_for_times([entry], [{**entry, "manager": "y"}])
+    assert equal_ignoring_times([entry], [{**entry, "time": "2"}])
+    assert not equal_ignoring_times([entry], [{**entry, "manager": "y"}])
 
 
 def leaves(obj, path=(), fields=None):

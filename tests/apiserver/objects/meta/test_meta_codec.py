@@ -49,22 +49,22 @@ def test_a_deep_value_that_a_later_key_replaces_is_rejected():
     assert caught.value.code == 400
 
 
-TEXTS = st.text(alphabet='ab"\\/\n\u00e9\u2028', max_size=4)
+STRINGS = st.text(alphabet='ab"\\/\n\u00e9\u2028', max_size=4)
 VALUES = st.recursive(
-    st.one_of(st.none(), st.booleans(), st.integers(-(2**53), 2**53), TEXTS),
-    lambda inner: st.one_of(st.lists(inner, max_size=3), st.dictionaries(TEXTS, inner, max_size=3)),
+    st.one_of(st.none(), st.booleans(), st.integers(-(2**53), 2**53), STRINGS),
+    lambda inner: st.one_of(st.lists(inner, max_size=3), st.dictionaries(STRINGS, inner, max_size=3)),
     max_leaves=10,
 )
 
 
-@given(st.dictionaries(TEXTS, VALUES, max_size=4), st.booleans(), st.booleans())
+@given(st.dictionaries(STRINGS, VALUES, max_size=4), st.booleans(), st.booleans())
 def test_objects_without_duplicates_are_decoded_unchanged(obj: dict[str, Any], ascii_only: bool, indented: bool):
     body = json.dumps(obj, ensure_ascii=ascii_only, indent=2 if indented else None).encode()
     assert decode_json(body)[:2] == (obj, ())
     assert decode_json(encode(obj))[:2] == (obj, ())
 
 
-@given(st.dictionaries(TEXTS, VALUES, min_size=1, max_size=3), VALUES)
+@given(st.dictionaries(STRINGS, VALUES, min_size=1, max_size=3), VALUES)
 def test_added_duplicates_are_found(obj: dict[str, Any], other: Any):
     key = next(iter(obj))
     body = json.dumps(obj)[:-1] + f",{json.dumps(key)}:{json.dumps(other)}}}"

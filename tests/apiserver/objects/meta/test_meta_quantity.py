@@ -1,4 +1,4 @@
-"""Quantities: canonical texts, errors, and exact values."""
+"""Quantities: canonical forms, errors, and exact values."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ MAX = 2**63 - 1
         ("1e3", "1e3"),
         ("5e5", "500e3"),
         ("1E4", "10e3"),
-        # Kubernetes keeps some texts that are not canonical.
+        # Kubernetes keeps some strings that are not canonical.
         ("1E3", "1E3"),
         ("1e03", "1e03"),
         ("00012", "00012"),
@@ -52,7 +52,7 @@ MAX = 2**63 - 1
         (0.5, "500m"),
     ],
 )
-def test_canonical_text(text: str, canonical: str):
+def test_canonical_form(text: str, canonical: str):
     assert canonical_quantity(text) == canonical
     assert canonical_quantity(canonical) == canonical
 
@@ -93,7 +93,7 @@ SUFFIXES = {
 
 
 @given(st.integers(-(10**6), 10**6), st.integers(0, 999), st.sampled_from(sorted(SUFFIXES)))
-def test_canonical_text_has_the_same_value(whole: int, thousandths: int, suffix: str):
+def test_canonical_form_has_the_same_value(whole: int, thousandths: int, suffix: str):
     """The expected value is computed with exact fractions, and then rounded and limited as documented."""
     text = f"{whole}.{thousandths:03}{suffix}"
     sign = -1 if text.startswith("-") else 1

@@ -1,4 +1,4 @@
-"""The cache of decoded parts: it does not change the results of decoding, and its size is limited."""
+"""The cache of decoded specs: it does not change the results of decoding, and its size is limited."""
 
 from __future__ import annotations
 

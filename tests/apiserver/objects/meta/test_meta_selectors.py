@@ -66,7 +66,7 @@ def test_invalid_keys_and_values_are_rejected():
 
 
 @given(st.text(alphabet="ab=!,()<> in\\x", max_size=20))
-def test_any_text_is_parsed_or_a_bad_request(text: str):
+def test_any_string_is_parsed_or_a_bad_request(text: str):
     for parse in (parse_label_selector, parse_field_selector):
         try:
             parse(text)

@@ -80,14 +80,14 @@ def test_several_changes(changes):
 
 
 @pytest.mark.pure
-def test_unchanged_parts_are_not_decoded():
+def test_unchanged_fields_are_not_decoded():
     pod = find_type("core.v1.Pod")
     obj = changed(("metadata", "labels", "x"), "2")
     calls = calls_of(lambda: decode_changed(obj, pod, POD), "apiserver.objects.meta.typed")
     assert calls.count("_decode_struct") == 2, "more than the pod itself and its metadata was decoded"
 
 
-def test_unchanged_parts_are_those_of_the_known_object():
+def test_unchanged_fields_are_shared_with_the_known_object():
     """So that later steps see at once what has not changed."""
     obj = changed(("metadata", "generation"), 2)
     decode_changed(obj, find_type("core.v1.Pod"), POD)

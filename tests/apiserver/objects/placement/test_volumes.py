@@ -1,4 +1,4 @@
-"""Which persistent volumes can be bound to a claim."""
+"""Which PersistentVolumes can be bound to a PVC."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object
-from apiserver.objects.placement import is_free_volume, smallest_volume, volume_reaches, volume_suits
+from apiserver.objects.placement import is_free_volume, smallest_volume, volume_fits_node, volume_matches_claim
 
 
 def volume(name: str, size: str, labels: dict[str, str] | None = None, **spec: Any) -> Object:
@@ -39,7 +39,7 @@ VOLUMES = [
 )
 def test_claims_get_the_smallest_suitable_volume(size: str, claim: Object, expected: str | None):
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}, **claim}
-    suiting = [each for each in VOLUMES if is_free_volume(each) and volume_suits(each, {"spec": spec})]
+    suiting = [each for each in VOLUMES if is_free_volume(each) and volume_matches_claim(each, {"spec": spec})]
     chosen = smallest_volume(suiting)
     assert (chosen and chosen["metadata"]["name"]) == expected
 
@@ -47,5 +47,5 @@ def test_claims_get_the_smallest_suitable_volume(size: str, claim: Object, expec
 def test_node_affinity_limits_the_nodes_of_a_volume():
     terms = [{"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a"]}]}]
     zonal = volume("v", "1Gi", nodeAffinity={"required": {"nodeSelectorTerms": terms}})
-    assert volume_reaches(zonal, "n", {"zone": "a"}) and not volume_reaches(zonal, "n", {"zone": "b"})
-    assert volume_reaches(VOLUMES[0], "n", {})
+    assert volume_fits_node(zonal, "n", {"zone": "a"}) and not volume_fits_node(zonal, "n", {"zone": "b"})
+    assert volume_fits_node(VOLUMES[0], "n", {})

@@ -174,7 +174,7 @@ def add_zeros(name: str, obj: dict[str, Any]) -> dict[str, Any]:
 
 # Random objects in canonical form -------------------------------------------------------------------------------------
 
-TEXTS = ("a", "nginx:1.27", "kubernetes.io/x", "ü€", "x" * 127, "y" * 128, "z" * 300)
+STRINGS = ("a", "nginx:1.27", "kubernetes.io/x", "ü€", "x" * 127, "y" * 128, "z" * 300)
 
 
 def random_object(name: str, dice: Random, depth: int = 0) -> dict[str, Any]:
@@ -193,11 +193,11 @@ def random_value(kind: str, dice: Random, depth: int, *, may_be_zero: bool = Tru
     if kind[0] == "[":
         return [random_value(kind[1:-1], dice, depth + 1) for _ in range(dice.randrange(3))]
     if kind[0] == "{":
-        return {text: random_value(kind[1:-1], dice, depth + 1) for text in dice.sample(TEXTS, dice.randrange(3))}
+        return {text: random_value(kind[1:-1], dice, depth + 1) for text in dice.sample(STRINGS, dice.randrange(3))}
     zero = may_be_zero and dice.random() < 0.2
     match kind:
         case "string":
-            return "" if zero else dice.choice(TEXTS)
+            return "" if zero else dice.choice(STRINGS)
         case "bytes":
             return base64.b64encode(dice.randbytes(dice.randrange(1, 200))).decode()
         case "boolean":
@@ -219,7 +219,7 @@ def random_value(kind: str, dice: Random, depth: int, *, may_be_zero: bool = Tru
         case "raw":
             return dice.choice(({"f:metadata": {"f:name": {}}}, {}, 1, "x", [1, {"a": False}], 2.5))
         case "wrapped":
-            return list(dice.sample(TEXTS, dice.randrange(3)))
+            return list(dice.sample(STRINGS, dice.randrange(3)))
         case "schema-or-array":
             return dice.choice(({"type": "string"}, [{"type": "string"}, {"nullable": True}]))
         case "schema-or-bool":

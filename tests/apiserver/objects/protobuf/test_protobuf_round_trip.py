@@ -1,4 +1,4 @@
-"""Random objects of every kind are encoded and decoded, and compared with what google.protobuf's classes read and write."""
+"""Round trips of random objects of every kind, compared with google.protobuf's classes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The functions of CEL in Kubernetes 1.37, with a module for each topic. It has neither `math` nor `base64`."""
+"""The CEL function libraries of Kubernetes 1.37, one module for each topic, without `math` and `base64`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""IP addresses, networks and URLs. Source: Kubernetes' libraries `ip`, `cidr` and `url`."""
+"""CEL functions for IP addresses, CIDRs and URLs. Upstream: Kubernetes' CEL libraries `ip`, `cidr` and `url`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from urllib.parse import SplitResult, parse_qs, urlsplit
 
 from apiserver.objects.meta.addresses import parse_cidr, parse_ip
 from apiserver.objects.meta.cel.functions.declaring import CHARACTER, declare, parsing
-from apiserver.objects.meta.cel.types import Type
+from apiserver.objects.meta.cel.types import CelType
 
 _NOT_IN_URLS = re.compile(r"[\x00-\x1f\x7f]")
 
@@ -21,7 +21,7 @@ class Ip:
     """An IP address."""
 
     address: ipaddress.IPv4Address | ipaddress.IPv6Address
-    cel_type = Type("net.IP")
+    cel_type = CelType("net.IP")
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class Cidr:
     """An address with the prefix length of its network."""
 
     interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface
-    cel_type = Type("net.CIDR")
+    cel_type = CelType("net.CIDR")
 
     @property
     def network(self) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
@@ -37,14 +37,14 @@ class Cidr:
 
 
 @dataclass(frozen=True, slots=True)
-class Url:
+class CelUrl:
     text: str
     parts: SplitResult
-    cel_type = Type("kubernetes.URL")
+    cel_type = CelType("kubernetes.URL")
 
 
 def succeeds(parse: Callable[[str], Any]) -> Callable[[str], bool]:
-    """Returns a function that tells whether a text can be parsed."""
+    """Returns a predicate that tells whether a string can be parsed."""
 
     def ask(text: str) -> bool:
         try:
@@ -77,8 +77,8 @@ def _cidr(text: str) -> Cidr:
         raise ValueError(why) from None
 
 
-def _url(text: str) -> Url:
-    made = Url(text, urlsplit(text))
+def _url(text: str) -> CelUrl:
+    made = CelUrl(text, urlsplit(text))
     is_invalid = _NOT_IN_URLS.search(text) or " " in made.parts.netloc or _port(made).strip("0123456789")
     if is_invalid or (not text.startswith("/") and not made.parts.scheme):
         raise ValueError(f'URL parse error during conversion from string: parse "{text}": invalid URI for request')
@@ -101,20 +101,20 @@ def _is_link_local_multicast(ip: Ip) -> bool:
     return ip.address in network
 
 
-def _host(url: Url) -> str:
+def _host(url: CelUrl) -> str:
     return url.parts.netloc.rpartition("@")[2]
 
 
-def _port(url: Url) -> str:
+def _port(url: CelUrl) -> str:
     _, colon, port = _host(url).rpartition("]")[2].rpartition(":")
     return port if colon else ""
 
 
-def _host_cost(url: Url) -> float:
+def _host_cost(url: CelUrl) -> float:
     return len(url.parts.netloc) * CHARACTER
 
 
-def _hostname(url: Url) -> str:
+def _hostname(url: CelUrl) -> str:
     host = _host(url)
     return host[1:].partition("]")[0] if host.startswith("[") else host.partition(":")[0]
 

@@ -1,4 +1,4 @@
-"""The variable `authorizer`, which checks permissions. Source: Kubernetes' library `authz`."""
+"""The CEL variable `authorizer`, which checks permissions. Upstream: Kubernetes' CEL library `authz`."""
 
 from __future__ import annotations
 
@@ -6,68 +6,68 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta.cel.functions.declaring import declare
-from apiserver.objects.meta.cel.types import Type
+from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 
 CHECK_COST = 350_000
 """An expression can make two checks within its cost limit."""
 
 
-class Answer(NamedTuple):
+class CheckResult(NamedTuple):
     is_allowed: bool
     reason: str = ""
 
 
-class Authorizer:
-    """The value of `authorizer`, and what becomes of it when an expression says more precisely what it asks.
+class CelAuthorizer:
+    """The value of `authorizer`, and the base class of the checks that an expression builds from it.
 
-    ask: checks a permission. question: its arguments: verb, path or group, resource, subresource, namespace,
-    name, and `account`: (namespace, name) of a service account, if the question is not about the user.
+    authorize: checks a permission. attributes: its arguments: verb, path or group, resource, subresource, namespace,
+    name, and `account`, the (namespace, name) of a service account to check instead of the requesting user.
     """
 
-    __slots__ = ("ask", "question")
-    cel_type = Type("kubernetes.authorization.Authorizer")
+    __slots__ = ("attributes", "authorize")
+    cel_type = CelType("kubernetes.authorization.Authorizer")
 
-    def __init__(self, ask: Callable[..., Answer], **question: Any) -> None:
-        self.ask = ask
-        self.question = question
-
-
-class PathCheck(Authorizer):
-    cel_type = Type("kubernetes.authorization.PathCheck")
+    def __init__(self, authorize: Callable[..., CheckResult], **attributes: Any) -> None:
+        self.authorize = authorize
+        self.attributes = attributes
 
 
-class GroupCheck(Authorizer):
-    cel_type = Type("kubernetes.authorization.GroupCheck")
+class PathCheck(CelAuthorizer):
+    cel_type = CelType("kubernetes.authorization.PathCheck")
 
 
-class ResourceCheck(Authorizer):
-    cel_type = Type("kubernetes.authorization.ResourceCheck")
+class GroupCheck(CelAuthorizer):
+    cel_type = CelType("kubernetes.authorization.GroupCheck")
 
 
-class Decision(Answer):
-    cel_type = Type("kubernetes.authorization.Decision")
+class ResourceCheck(CelAuthorizer):
+    cel_type = CelType("kubernetes.authorization.ResourceCheck")
 
 
-def _narrow(kind: type[Authorizer], field: str, *, is_needed: bool = False) -> Callable[[Authorizer, str], Any]:
-    def narrow(authorizer: Authorizer, value: str) -> Any:
+class CelDecision(CheckResult):
+    cel_type = CelType("kubernetes.authorization.Decision")
+
+
+def _narrow(kind: type[CelAuthorizer], field: str, *, is_needed: bool = False) -> Callable[[CelAuthorizer, str], Any]:
+    def narrow(authorizer: CelAuthorizer, value: str) -> Any:
         if is_needed and not value.strip():
             raise ValueError(f"{field} must not be empty")
-        return kind(authorizer.ask, **{**authorizer.question, field: value})
+        return kind(authorizer.authorize, **{**authorizer.attributes, field: value})
 
     return narrow
 
 
-def _for_account(authorizer: Authorizer, namespace: str, name: str) -> Authorizer:
+def _for_account(authorizer: CelAuthorizer, namespace: str, name: str) -> CelAuthorizer:
     if check_dns1123_subdomain(name):
         raise ValueError("Invalid service account name")
     if check_dns1123_label(namespace):
         raise ValueError("Invalid service account namespace")
-    return Authorizer(authorizer.ask, **{**authorizer.question, "account": (namespace, name)})
+    return CelAuthorizer(authorizer.authorize, **{**authorizer.attributes, "account": (namespace, name)})
 
 
-def _check(check: Authorizer, verb: str) -> Decision:
-    return Decision(*check.ask(verb=verb, **check.question))
+def _check(check: CelAuthorizer, verb: str) -> CelDecision:
+    return CelDecision(*check.authorize(verb=verb, **check.attributes))
 
 
 _A, _P, _G, _R, _D = (
@@ -85,7 +85,7 @@ FUNCTIONS = (
         for field in ("subresource", "namespace", "name")
     ),
     *(
-        # Roles have no selectors, so these do not change the answer.
+        # RBAC has no selectors, so these do not change the decision.
         declare(f"<{_R}>.{field}(string) {_R}", lambda check, selector: check)
         for field in ("fieldSelector", "labelSelector")
     ),

@@ -1,4 +1,4 @@
-"""Declares the functions of CEL: their signatures, implementations and costs.
+"""Declares CEL functions: their signatures, implementations and costs.
 
 A signature is written as in Kubernetes' documentation:
 
@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from apiserver.objects.meta.cel.types import DYN, Type, parse_type, split_types
+from apiserver.objects.meta.cel.types import DYN, CelType, parse_type, split_types
 from apiserver.objects.meta.cel.values import class_type
 
 _SIGNATURE = re.compile(r"(?:<(?P<target>.+?)>\.)?(?P<name>[^ (]+)\((?P<parameters>.*)\) (?P<result>[^ ].*)")
@@ -25,14 +25,14 @@ CHARACTER = 0.1
 class Overload(NamedTuple):
     """One signature of a function. parameters: the first one of a method is its target.
 
-    cost: returns the additional cost of a call with these arguments; None: 0. sees_run: the first argument of `call` is the Run,
-    which `equal` needs.
+    cost: returns the additional cost of a call with these arguments; None: 0. sees_run: the first argument of `call` is the
+    Evaluation, which `equal` needs.
     """
 
     name: str
     is_method: bool
-    parameters: tuple[Type, ...]
-    result: Type
+    parameters: tuple[CelType, ...]
+    result: CelType
     call: Callable[..., Any]
     cost: Callable[..., float] | None
     sees_run: bool = False
@@ -59,12 +59,12 @@ def declare(
 
 
 def traversal(text: Any, *_: Any) -> float:
-    """The cost of a function that reads its first argument, and may return a text of the same length."""
+    """The cost of a function that reads its first argument, and may return a string of the same length."""
     return len(text) * 2 * CHARACTER
 
 
 def parsing(text: str, *_: Any) -> float:
-    """The cost of a function that parses a text, such as a time. It is higher than in Kubernetes, because Python is slower."""
+    """The cost of a function that parses a string, such as a time. It is higher than in Kubernetes, because Python is slower."""
     return 20 + len(text) * CHARACTER
 
 

@@ -1,4 +1,7 @@
-"""Lists, sets and optional values. Source: Kubernetes' library of lists, cel-go's sets, lists and optional types."""
+"""CEL functions for lists, sets and optionals.
+
+Upstream: Kubernetes' list library, and cel-go's sets, lists and optional types.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from itertools import pairwise
 from typing import Any
 
 from apiserver.objects.meta.cel.functions.declaring import declare, items, ordered
-from apiserver.objects.meta.cel.values import NONE, Optional, Run, Uint, equal
+from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, Uint, equal
 
 MAX_RANGE = 10_000
 
@@ -29,15 +32,15 @@ def _extreme(name: str) -> Any:
     return find
 
 
-def _index_of(run: Run, values: list[Any], wanted: Any) -> int:
+def _index_of(run: Evaluation, values: list[Any], wanted: Any) -> int:
     return next((at for at, value in enumerate(values) if equal(value, wanted, run)), -1)
 
 
-def _last_index_of(run: Run, values: list[Any], wanted: Any) -> int:
+def _last_index_of(run: Evaluation, values: list[Any], wanted: Any) -> int:
     return next((at for at in range(len(values) - 1, -1, -1) if equal(values[at], wanted, run)), -1)
 
 
-def _distinct(run: Run, values: list[Any]) -> list[Any]:
+def _distinct(run: Evaluation, values: list[Any]) -> list[Any]:
     found: list[Any] = []
     for value in values:
         if not any(equal(value, other, run) for other in found):
@@ -65,15 +68,15 @@ def _range(count: int) -> list[int]:
     return list(range(count))
 
 
-def _contains(run: Run, values: list[Any], wanted: list[Any]) -> bool:
+def _contains(run: Evaluation, values: list[Any], wanted: list[Any]) -> bool:
     return all(any(equal(each, value, run) for value in values) for each in wanted)
 
 
-def _intersects(run: Run, left: list[Any], right: list[Any]) -> bool:
+def _intersects(run: Evaluation, left: list[Any], right: list[Any]) -> bool:
     return any(equal(one, other, run) for one in left for other in right)
 
 
-def _equivalent(run: Run, left: list[Any], right: list[Any]) -> bool:
+def _equivalent(run: Evaluation, left: list[Any], right: list[Any]) -> bool:
     return _contains(run, left, right) and _contains(run, right, left)
 
 

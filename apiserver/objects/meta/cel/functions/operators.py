@@ -1,4 +1,4 @@
-"""Operators, type conversions and `size`. Source: cel-spec, doc/langdef.md."""
+"""CEL operators, type conversions and `size`. Source: cel-spec, doc/langdef.md."""
 
 from __future__ import annotations
 
@@ -75,19 +75,19 @@ def _double_to_int(value: float) -> int:
     return int(value)
 
 
-def _text_to_int(text: str, type_: str = "int") -> int:
+def _string_to_int(text: str, type_: str = "int") -> int:
     if not _INTEGER.fullmatch(text):
         raise ValueError(f"type conversion error from 'string' to '{type_}': \"{text}\"")
     return _int(int(text)) if type_ == "int" else _uint(int(text))
 
 
-def _text_to_double(text: str) -> float:
+def _string_to_double(text: str) -> float:
     if not text.isascii() or text != text.strip():
         raise ValueError(f"type conversion error from 'string' to 'double': \"{text}\"")
     return float(text)
 
 
-def _text_to_bool(text: str) -> bool:
+def _string_to_bool(text: str) -> bool:
     if text in ("1", "t", "T", "true", "TRUE", "True"):
         return True
     if text in ("0", "f", "F", "false", "FALSE", "False"):
@@ -181,19 +181,19 @@ FUNCTIONS = (
     declare("dyn(A) dyn", lambda value: value),
     declare("type(A) type", lambda value: class_type(value.__class__)),
     declare("bool(bool) bool", bool),
-    declare("bool(string) bool", _text_to_bool),
+    declare("bool(string) bool", _string_to_bool),
     declare("int(int) int", int),
     declare("int(uint) int", lambda value: _int(int(value))),
     declare("int(double) int", lambda value: _int(_double_to_int(value))),
-    declare("int(string) int", _text_to_int, _length),
+    declare("int(string) int", _string_to_int, _length),
     declare("int(timestamp) int", lambda value: int(value) // 10**9),
     declare("int(duration) int", int),
     declare("uint(uint) uint", _uint),
     declare("uint(int) uint", _uint),
     declare("uint(double) uint", lambda value: _uint(_double_to_int(value))),
-    declare("uint(string) uint", lambda text: _text_to_int(text, "uint"), _length),
+    declare("uint(string) uint", lambda text: _string_to_int(text, "uint"), _length),
     *(declare(f"double({type_}) double", float) for type_ in ("double", "int", "uint")),
-    declare("double(string) double", _text_to_double, _length),
+    declare("double(string) double", _string_to_double, _length),
     declare("string(string) string", str),
     declare("string(int) string", str),
     declare("string(uint) string", lambda value: str(int(value))),

@@ -1,4 +1,7 @@
-"""Quantities, semantic versions and named formats. Source: Kubernetes' libraries `quantity`, `semver` and `format`."""
+"""CEL functions for quantities, semantic versions and named formats.
+
+Upstream: Kubernetes' CEL libraries `quantity`, `semver` and `format`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from typing import Any
 
 from apiserver.objects.meta.cel.functions.addresses import succeeds
 from apiserver.objects.meta.cel.functions.declaring import declare, parsing
-from apiserver.objects.meta.cel.types import Type
+from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import NONE, Optional
 from apiserver.objects.meta.names import (
     SEMVER,
@@ -27,7 +30,7 @@ from apiserver.objects.meta.structural.formats import FORMATS
 
 
 class Quantity(Decimal):
-    cel_type = Type("kubernetes.Quantity")
+    cel_type = CelType("kubernetes.Quantity")
 
 
 @total_ordering
@@ -35,7 +38,7 @@ class Semver:
     """A semantic version (semver.org 2.0.0)."""
 
     __slots__ = ("key", "numbers")
-    cel_type = Type("kubernetes.Semver")
+    cel_type = CelType("kubernetes.Semver")
 
     def __init__(self, text: str) -> None:
         found = SEMVER.fullmatch(text)
@@ -91,11 +94,11 @@ def _compare(one: Any, other: Any) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """A named format. check: returns the errors of a text."""
+    """A named format. check: returns the errors of a string."""
 
     name: str
     check: Callable[[str], list[str]]
-    cel_type = Type("kubernetes.NamedFormat")
+    cel_type = CelType("kubernetes.NamedFormat")
 
 
 def _by_schema(name: str, problem: str) -> Callable[[str], list[str]]:
@@ -128,7 +131,7 @@ _NAMED = {
 
 
 def _validate(format_: Format, text: str) -> Optional:
-    """The errors of the text, or none."""
+    """The errors of the string, or none."""
     problems = format_.check(text)
     return Optional(problems) if problems else NONE
 

@@ -1,6 +1,6 @@
-"""Functions of strings: searching, splitting, replacing, formatting, regular expressions.
+"""CEL string functions: searching, splitting, replacing, formatting, regular expressions.
 
-Source: cel-go's extension `strings` (version 2) and Kubernetes' library of regular expressions.
+Upstream: cel-go's extension `strings` (version 2) and Kubernetes' library of regular expressions.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import Any
 from apiserver.objects.meta.cel.functions.declaring import CHARACTER, declare, search, traversal
 from apiserver.objects.meta.cel.functions.operators import double_text
 from apiserver.objects.meta.cel.functions.times import duration_text, timestamp_text
-from apiserver.objects.meta.cel.types import Type
-from apiserver.objects.meta.cel.values import Duration, Run, Timestamp, Uint
+from apiserver.objects.meta.cel.types import CelType
+from apiserver.objects.meta.cel.values import Duration, Evaluation, Timestamp, Uint
 from apiserver.objects.meta.structural.patterns import compile_pattern
 
 REST = CHARACTER / 30
-"""The cost of each character after a match of `findAll`, because the search for the next match may read the rest of the text."""
+"""The cost of each character after a match of `findAll`, because the search for the next match may read the remaining input."""
 
 CACHED_PATTERNS = 32
 """The number of different patterns that one evaluation can use without a cost for compiling them."""
@@ -73,7 +73,7 @@ def _split(text: str, separator: str, limit: int = -1) -> list[str]:
 
 
 def _replaced_cost(text: str, old: str, new: str, *limit: int) -> float:
-    """Includes the result, which may be much longer than the text."""
+    """Includes the result, which may be much longer than the input."""
     return (2 * len(text) + (text.count(old) if old else len(text) + 1) * len(new)) * CHARACTER
 
 
@@ -81,7 +81,7 @@ def _joined_cost(texts: list[str], separator: str = "") -> float:
     return sum(len(text) + len(separator) for text in texts) * 2 * CHARACTER
 
 
-def _compile(run: Run, pattern: str) -> Any:
+def _compile(run: Evaluation, pattern: str) -> Any:
     """Patterns that an expression builds from data are compiled for each call, at a cost of their compiled size."""
     compiled = compile_pattern(pattern)
     if len(run.patterns) <= CACHED_PATTERNS:
@@ -91,16 +91,16 @@ def _compile(run: Run, pattern: str) -> Any:
     return compiled
 
 
-def _matches(run: Run, text: str, pattern: str) -> bool:
+def _matches(run: Evaluation, text: str, pattern: str) -> bool:
     return bool(_compile(run, pattern).search(text))
 
 
-def _find(run: Run, text: str, pattern: str) -> str:
+def _find(run: Evaluation, text: str, pattern: str) -> str:
     found = _compile(run, pattern).search(text)
     return found.group(0) if found else ""
 
 
-def _find_all(run: Run, text: str, pattern: str, limit: int = -1) -> list[str]:
+def _find_all(run: Evaluation, text: str, pattern: str, limit: int = -1) -> list[str]:
     matches: Iterator[Any] = _compile(run, pattern).finditer(text)
     found: list[str] = []
     while len(found) != limit and (match := next(matches, None)) is not None:
@@ -112,7 +112,7 @@ def _find_all(run: Run, text: str, pattern: str, limit: int = -1) -> list[str]:
 # Formatting -----------------------------------------------------------------------------------------------------------
 
 
-def _format(run: Run, text: str, values: list[Any]) -> str:
+def _format(run: Evaluation, text: str, values: list[Any]) -> str:
     """Supports the directives %s %d %f %e %x %X %b %o %%."""
     given, used = iter(values), 0
 
@@ -135,11 +135,11 @@ def _format(run: Run, text: str, values: list[Any]) -> str:
     return _DIRECTIVE.sub(write, text)
 
 
-def _shown(run: Run, value: Any, precision: int = 0) -> str:
-    """A value as text, for %s."""
+def _shown(run: Evaluation, value: Any, precision: int = 0) -> str:
+    """A value as a string, for %s."""
     run.spend(3)
     if isinstance(value, str):
-        run.spend(len(value) * CHARACTER)  # a list can contain the same long text many times
+        run.spend(len(value) * CHARACTER)  # a list can contain the same long string many times
         return value
     if isinstance(value, bool):
         return "true" if value else "false"
@@ -160,12 +160,13 @@ def _shown(run: Run, value: Any, precision: int = 0) -> str:
     if isinstance(value, dict):
         shown = {_shown_inside(run, key): _shown_inside(run, each) for key, each in value.items()}
         return f"{{{', '.join(f'{key}:{shown[key]}' for key in sorted(shown))}}}"
-    if isinstance(value, Type):
+    if isinstance(value, CelType):
         return str(value)
-    raise ValueError(f"could not convert argument of type {type(value).__name__.lower()} to string")
+    type_name = type(value).__name__.removeprefix("Cel").lower()
+    raise ValueError(f"could not convert argument of type {type_name} to string")
 
 
-def _shown_inside(run: Run, value: Any) -> str:
+def _shown_inside(run: Evaluation, value: Any) -> str:
     """A value in a list or map, written as in an expression."""
     shown = _shown(run, value)
     if isinstance(value, float) and math.isfinite(value):
@@ -177,14 +178,14 @@ def _shown_inside(run: Run, value: Any) -> str:
     return shown
 
 
-def _decimal(run: Run, value: Any, precision: int) -> str:
+def _decimal(run: Evaluation, value: Any, precision: int) -> str:
     if value.__class__ not in (int, Uint):
         raise ValueError("error during formatting: decimal clause can only be used on integers")
     return str(int(value))
 
 
 def _in_base(letter: str) -> Any:
-    def write(run: Run, value: Any, precision: int) -> str:
+    def write(run: Evaluation, value: Any, precision: int) -> str:
         if letter in "xX" and isinstance(value, str | bytes):
             data = value.encode() if isinstance(value, str) else value
             return data.hex() if letter == "x" else data.hex().upper()
@@ -196,7 +197,7 @@ def _in_base(letter: str) -> Any:
 
 
 def _fraction(letter: str) -> Any:
-    def write(run: Run, value: Any, precision: int) -> str:
+    def write(run: Evaluation, value: Any, precision: int) -> str:
         if isinstance(value, bool) or not isinstance(value, int | float):
             raise ValueError("error during formatting: fixed-point clause can only be used on doubles")
         return format(float(value), f".{min(precision, 100)}{letter}")

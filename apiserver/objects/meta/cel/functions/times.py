@@ -1,4 +1,4 @@
-"""Parses and formats timestamps and durations, and returns their parts."""
+"""CEL functions for timestamps and durations: parsing, formatting and accessors."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ _MAX_SPAN_NS = 2**63 - 1
 
 
 def parse_timestamp(text: str) -> Timestamp:
-    """text: RFC 3339. The precision is a microsecond. Raises ValueError."""
+    """Parses RFC 3339, with microsecond precision. Raises ValueError."""
     return Timestamp(round(parse_time(text) * 1_000_000) * 1000)
 
 
 def parse_span(text: str) -> Duration:
-    """text: in Go's format, such as "1h30m". Raises ValueError."""
+    """Parses a duration in Go's format, such as "1h30m". Raises ValueError."""
     sign, body = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
     parts = duration_parts(body)
     total = sum(int(Decimal(number) * _UNITS_NS[unit]) for number, unit in parts)

@@ -9,35 +9,35 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import catalog, decode_object
 from apiserver.objects.kinds.apiextensions.crd_status import Names, accept_names
-from apiserver.objects.kinds.apiextensions.custom_resource_definition import RESOURCE as DEFINITIONS
+from apiserver.objects.kinds.apiextensions.custom_resource_definition import RESOURCE as CRDS
 from apiserver.objects.kinds.custom.resources import declare_custom
 from apiserver.objects.meta import deep_copy, is_condition_true
 from tests.apiserver.objects.kinds.cases import defaults, error_texts
-from tests.apiserver.server.customresources.conftest import definition, version
+from tests.apiserver.server.customresources.conftest import make_crd, version
 
 NOW = "2026-01-01T00:00:00Z"
 
 
 def created(body: Any) -> Any:
-    """The definition as it is stored after a create request."""
+    """The CRD as it is stored after a create request."""
     body = deep_copy(body)
-    decode_object(body, DEFINITIONS.schema, "v1", "CustomResourceDefinition")
-    DEFINITIONS.defaults(body)
-    DEFINITIONS.prepare_create(body)
+    decode_object(body, CRDS.schema, "v1", "CustomResourceDefinition")
+    CRDS.defaults(body)
+    CRDS.prepare_create(body)
     return body
 
 
 def errors_of(body: Any) -> list[str]:
-    return error_texts(DEFINITIONS.validate(created(body)))
+    return error_texts(CRDS.validate(created(body)))
 
 
 def with_schema(**properties: Any) -> Any:
     schema = {"type": "object", "properties": properties}
-    return definition({**version(), "schema": {"openAPIV3Schema": schema}})
+    return make_crd({**version(), "schema": {"openAPIV3Schema": schema}})
 
 
 def test_defaults():
-    body = created(definition())
+    body = created(make_crd())
     assert body["spec"]["names"] == {
         "plural": "widgets",
         "kind": "Widget",
@@ -48,45 +48,45 @@ def test_defaults():
     assert body["status"] == {
         "conditions": None, "acceptedNames": {"plural": "", "kind": ""}, "storedVersions": ["v1"]
     }  # fmt: skip
-    assert DEFINITIONS.validate(body) == []
+    assert CRDS.validate(body) == []
 
 
 @pytest.mark.parametrize(
     ("body", "errors"),
     [
-        (definition(scope="Galaxy"), ['spec.scope: Unsupported value: "Galaxy": supported values: "Cluster", "Namespaced"']),
+        (make_crd(scope="Galaxy"), ['spec.scope: Unsupported value: "Galaxy": supported values: "Cluster", "Namespaced"']),
         (
-            definition(group="ex"),
+            make_crd(group="ex"),
             ['spec.group: Invalid value: "ex": should be a domain with at least one dot'],
         ),
         (
-            {**definition(), "metadata": {"name": "other.ex.io"}},
+            {**make_crd(), "metadata": {"name": "other.ex.io"}},
             ['metadata.name: Invalid value: "other.ex.io": must be spec.names.plural+"."+spec.group'],
         ),
         (
-            definition(names={"listKind": "Widget"}),
+            make_crd(names={"listKind": "Widget"}),
             ['spec.names.listKind: Invalid value: "Widget": kind and listKind may not be the same'],
         ),
         (
-            definition(conversion={"strategy": "Webhook"}),
+            make_crd(conversion={"strategy": "Webhook"}),
             [
                 "spec.conversion.webhookClientConfig: Required value: required when strategy is set to Webhook",
                 "spec.conversion.conversionReviewVersions: Required value",
             ],
         ),
         (
-            definition({**version(), "schema": {}}),
+            make_crd({**version(), "schema": {}}),
             ["spec.versions[0].schema.openAPIV3Schema: Required value"],
         ),
         (
-            definition(preserveUnknownFields=True),
+            make_crd(preserveUnknownFields=True),
             [
                 "spec.preserveUnknownFields: Invalid value: true: cannot set to true, set "
                 "x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead"
             ],
         ),
         (
-            definition(version(subresources={"scale": {"specReplicasPath": "spec.x", "statusReplicasPath": ".spec.y"}})),
+            make_crd(version(subresources={"scale": {"specReplicasPath": "spec.x", "statusReplicasPath": ".spec.y"}})),
             [
                 'spec.subresources.scale.specReplicasPath: Invalid value: "spec.x": must be a simple json path '
                 "starting with .",
@@ -95,7 +95,7 @@ def test_defaults():
             ],
         ),
         (
-            definition(version(additionalPrinterColumns=[{"name": "X", "type": "text", "jsonPath": "x"}])),
+            make_crd(version(additionalPrinterColumns=[{"name": "X", "type": "text", "jsonPath": "x"}])),
             [
                 'spec.additionalPrinterColumns[0].type: Invalid value: "text": must be one of '
                 "boolean,date,integer,number,string",
@@ -103,7 +103,7 @@ def test_defaults():
             ],
         ),
         (
-            definition(version(selectableFields=[{"jsonPath": ".spec.nothing"}, {"jsonPath": ".metadata.name"}])),
+            make_crd(version(selectableFields=[{"jsonPath": ".spec.nothing"}, {"jsonPath": ".metadata.name"}])),
             [
                 'spec.selectableFields[0].jsonPath: Invalid value: ".spec.nothing": is an invalid path: does '
                 "not refer to a valid field",
@@ -111,7 +111,7 @@ def test_defaults():
             ],
         ),
         (
-            definition(version(deprecationWarning="x")),
+            make_crd(version(deprecationWarning="x")),
             ['spec.versions[0].deprecationWarning: Invalid value: "x": can only be set for deprecated versions'],
         ),
         (
@@ -138,39 +138,39 @@ def test_defaults():
     ],
     ids=lambda value: str(value)[:40],
 )  # fmt: skip
-def test_invalid_definitions_are_rejected(body, errors):
+def test_invalid_crds_are_rejected(body, errors):
     assert errors_of(body) == errors
 
 
 def test_exactly_one_version_must_be_the_storage_version():
     for versions in ((version("v1"), version("v2")), (version("v1", storage=False),)):
-        (error,) = errors_of(definition(*versions))
+        (error,) = errors_of(make_crd(*versions))
         assert error.endswith("must have exactly one version marked as storage version")
 
 
 def test_schemas_of_list_items_are_decoded_strictly():
     body = with_schema(list={"type": "array", "items": {"type": "object", "bogus": 1, "properties": {}}})
-    unknown = decode_object(deep_copy(body), DEFINITIONS.schema, "v1", "CustomResourceDefinition")
+    unknown = decode_object(deep_copy(body), CRDS.schema, "v1", "CustomResourceDefinition")
     assert unknown == ['unknown field "spec.versions[0].schema.openAPIV3Schema.properties[list].items.bogus"']
     body = with_schema(list={"type": "array", "items": {"type": 5}})
     with pytest.raises(
         StatusError, match="cannot unmarshal number into Go struct field JSONSchemaProps.type of type string"
     ):
-        decode_object(body, DEFINITIONS.schema, "v1", "CustomResourceDefinition")
+        decode_object(body, CRDS.schema, "v1", "CustomResourceDefinition")
 
 
 def update_errors(old: Any, **spec: Any) -> list[str]:
     """The errors of an update that changes these fields of the spec."""
     body = deep_copy(old)
     body["spec"].update(spec)
-    DEFINITIONS.prepare_update(body, old)
-    validate_change = DEFINITIONS.validate_change
+    CRDS.prepare_update(body, old)
+    validate_change = CRDS.validate_change
     assert validate_change is not None
     return error_texts(validate_change(body, old))
 
 
 def test_scope_kind_and_plural_cannot_change_once_established():
-    old = created(definition())
+    old = created(make_crd())
     old["status"] = accept_names(old, Names(), NOW)
     assert is_condition_true(old, "Established")
     names = old["spec"]["names"]
@@ -194,12 +194,12 @@ def test_updates_reject_only_new_errors_of_a_schema():
     ]
 
 
-def test_names_of_other_definitions_are_not_accepted():
-    first = created(definition(names={"shortNames": ["w", "wd"]}))
+def test_names_of_other_crds_are_not_accepted():
+    first = created(make_crd(names={"shortNames": ["w", "wd"]}))
     first["metadata"]["uid"] = "1"
     taken = Names()
     first["status"] = accept_names(first, taken, NOW)
-    second = created(definition(plural="wires", names={"shortNames": ["wd", "wi"], "kind": "Widget"}))
+    second = created(make_crd(plural="wires", names={"shortNames": ["wd", "wi"], "kind": "Widget"}))
     status = accept_names(second, taken, NOW)
     assert status["acceptedNames"] == {"plural": "wires", "kind": ""}  # the others belong to `first`
     assert [(each["type"], each["status"]) for each in status["conditions"]] == [
@@ -210,7 +210,7 @@ def test_names_of_other_definitions_are_not_accepted():
 
 
 def test_unchanged_conditions_keep_their_transition_time():
-    first = created(definition())
+    first = created(make_crd())
     first["status"] = accept_names(first, Names(), NOW)
     again = accept_names(first, Names(), "2027-01-01T00:00:00Z")
     assert again == first["status"]
@@ -223,23 +223,23 @@ def test_unknown_formats_cause_warnings():
         format={"type": "string", "format": "colour"},
         c={"type": "integer", "format": "int16"},
     ))  # fmt: skip
-    warn = DEFINITIONS.warn
+    warn = CRDS.warn
     assert warn is not None
     assert warn(body, None) == ['unrecognized format "colour"', 'unrecognized format "int16"']
 
 
 def test_versions_are_sorted_as_in_kubernetes():
     names = ("v1", "v2beta1", "v10", "foo", "v1alpha1", "v11beta2")
-    body = created(definition(*(version(name, storage=name == "v1") for name in names)))
+    body = created(make_crd(*(version(name, storage=name == "v1") for name in names)))
     body["status"] = accept_names(body, Names(), NOW)
     assert [each.version for each in declare_custom(body)] == ["v10", "v1", "v11beta2", "v2beta1", "v1alpha1", "foo"]
 
 
-def test_a_second_definition_of_a_kind_is_not_served():
-    """Two API servers can accept one definition each at the same moment."""
+def test_a_second_crd_for_a_kind_is_not_served():
+    """Two API servers can each accept one of the CRDs concurrently."""
     resources = []
     for plural in ("widgets", "wires"):
-        body = created(definition(plural=plural, names={"kind": "Widget"}))
+        body = created(make_crd(plural=plural, names={"kind": "Widget"}))
         body["status"] = accept_names(body, Names(), NOW)
         resources += declare_custom(body)
     joined = catalog.joined_by(resources)
@@ -262,11 +262,11 @@ def test_stored_versions_include_earlier_storage_versions():
         "metadata": {"name": "x"},
         "spec": {"names": {"kind": "W"}, "versions": [{"name": "v1", "storage": True}]},
     }
-    DEFINITIONS.defaults(old)
-    DEFINITIONS.prepare_create(old)
+    CRDS.defaults(old)
+    CRDS.prepare_create(old)
     assert old["status"]["storedVersions"] == ["v1"]
     new = deep_copy(old)
     new["spec"]["versions"] = [{"name": "v1", "storage": False}, {"name": "v2", "storage": True}]
-    DEFINITIONS.prepare_update(new, old)
+    CRDS.prepare_update(new, old)
     assert new["status"]["storedVersions"] == ["v1", "v2"]
     assert old["status"]["storedVersions"] == ["v1"]

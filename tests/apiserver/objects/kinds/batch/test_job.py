@@ -229,8 +229,8 @@ def test_a_backoff_limit_per_index_replaces_the_default_for_the_job():
     assert job["spec"]["podReplacementPolicy"] == "Failed"
 
 
-def test_what_has_happened_to_a_job_stays_so():
-    """The status can come from another program's controller (`managedBy`)."""
+def test_status_updates_cannot_undo_progress():
+    """An external controller can write the status (`managedBy`)."""
     jobs = find("batch/v1 jobs")
     old: Any = {"spec": {"suspend": False}}
     old["status"] = {"startTime": "2024-01-01T00:00:00Z", "completionTime": "2024-01-01T01:00:00Z", "failed": 1}

@@ -33,5 +33,5 @@ def test_status_and_approval_change_different_fields():
     assert signed["status"] == {"certificate": "LQ==", "conditions": [approved]}
 
     decided = {"metadata": {"name": "x"}, "spec": {}, "status": {"certificate": "mine", "conditions": [approved]}}
-    requests.parts["approval"].prepare(decided, {**old, "status": {}})
+    requests.subresource_strategies["approval"].prepare(decided, {**old, "status": {}})
     assert (decided["spec"], decided["status"]) == ({"signerName": "a/b"}, {"conditions": [approved]})

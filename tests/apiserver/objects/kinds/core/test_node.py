@@ -57,7 +57,7 @@ def test_new_nodes_keep_their_status():
     assert node["status"]["capacity"] == node["status"]["allocatable"] == {"cpu": "4"}
 
 
-def test_an_address_is_named_once():
+def test_duplicate_addresses_are_rejected():
     address = {"type": "InternalIP", "address": "fd00::1"}
     (cause,) = find("v1 nodes").validate({"metadata": {"name": "n"}, "status": {"addresses": [address, address]}})
     assert cause.field == "status.addresses[1]"

@@ -71,7 +71,7 @@ def test_data_source_and_data_source_ref_are_copied_to_each_other():
 
 
 def test_sources_in_other_namespaces_are_dropped():
-    """The feature CrossNamespaceVolumeDataSource is off."""
+    """The feature gate CrossNamespaceVolumeDataSource is disabled."""
     source = {"kind": "PersistentVolumeClaim", "name": "a", "namespace": "other"}
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}, "dataSourceRef": source}
     claim = create(find("v1 persistentvolumeclaims"), {"metadata": {}, "spec": spec})

@@ -1,4 +1,4 @@
-"""Validation of what the status of a pod says about its ResourceClaims."""
+"""Validation of the ResourceClaim statuses of a pod."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Validation rules of custom resources, which are CEL expressions: how they are checked and evaluated."""
+"""CEL validation rules of CRDs: how they are checked and evaluated."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from apiserver.objects.meta.structural import Schema
 from tests.apiserver.objects.kinds.cases import error_texts
 
 STRING, INTEGER = {"type": "string"}, {"type": "integer"}
-TIME, TEXTS = {"type": "string", "format": "date-time"}, {"type": "array", "items": STRING}
+TIME, STRINGS = {"type": "string", "format": "date-time"}, {"type": "array", "items": STRING}
 
 
 def _field(schema: Any, *rules: Any) -> Any:
@@ -56,7 +56,7 @@ PAIR = {"type": "object", "properties": {"low": INTEGER, "high": INTEGER, "a-b":
         (TIME, "self > timestamp('2024-01-01T00:00:00Z')", "2025-01-01T00:00:00Z", "2020-01-01T00:00:00Z"),
         ({"type": "string", "format": "duration"}, "self <= duration('1h')", "59m", "61m"),
         ({"type": "array", "items": INTEGER}, "self.isSorted() && self.sum() < 10 && self.max() == 3", [1, 2, 3], [3, 2]),
-        (TEXTS, "self.all(x, x.size() > 1) && sets.contains(self, ['ab'])", ["ab", "cd"], ["ab", "c"]),
+        (STRINGS, "self.all(x, x.size() > 1) && sets.contains(self, ['ab'])", ["ab", "cd"], ["ab", "c"]),
         ({"type": "object", "additionalProperties": INTEGER}, "self.all(k, self[k] > 0)", {"a": 1}, {"a": 0}),
         ({"x-kubernetes-int-or-string": True}, "type(self) == int ? self > 0 : self.endsWith('%')", "5%", 0),
     ],
@@ -184,7 +184,7 @@ def test_rules_with_undefined_fields_are_rejected():
 
 
 def test_rules_cannot_use_fields_that_are_only_preserved():
-    """They are in no schema, so nobody knows their types. Recorded from kube-apiserver 1.34.3."""
+    """Such fields have no schema, so their types are unknown. Recorded from kube-apiserver 1.34.3."""
     anything = {"x-kubernetes-preserve-unknown-fields": True}
     free = {"type": "object", "properties": {"known": INTEGER, "any": anything}, **anything}
     assert _schema_errors(_field(free, "self.known == 1 && self == oldSelf")) == []

@@ -159,6 +159,6 @@ def test_drivers_report_about_allocated_devices():
     ]
 
 
-def test_the_status_of_devices_goes_with_the_allocation():
+def test_device_statuses_are_removed_with_the_allocation():
     status, errors = change_status({"allocation": ALLOCATION, "devices": [DEVICE]}, {"devices": [DEVICE]})
     assert (status, errors) == ({}, [])

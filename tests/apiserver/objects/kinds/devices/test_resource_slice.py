@@ -1,4 +1,4 @@
-"""ResourceSlice (resource.k8s.io/v1): validation, fields of features that are off, and table rows."""
+"""ResourceSlice (resource.k8s.io/v1): validation, fields of disabled feature gates, and table rows."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def test_number_of_attributes_and_capacities_is_limited():
     ]
 
 
-def test_fields_of_features_that_are_off_are_dropped():
+def test_fields_of_disabled_feature_gates_are_dropped():
     body = _slice(
         [{"name": "a", "attributes": {"x": {"int": 1, "ints": [1]}}, "nodeAllocatableResources": {"cpu": {}}}]
     )
@@ -116,7 +116,7 @@ def test_fields_of_features_that_are_off_are_dropped():
     assert "skipNodeOperations" not in spec
 
 
-def test_a_missing_amount_is_zero():
+def test_a_missing_quantity_is_zero():
     """So that readers can rely on the field, as with kube-apiserver."""
     counters = {"counterSet": "s", "counters": {"a": {}}}
     body = _slice([{"name": "a", "capacity": {"a": {}}, "consumesCounters": [counters]}])
@@ -124,7 +124,7 @@ def test_a_missing_amount_is_zero():
     assert device["capacity"] == device["consumesCounters"][0]["counters"] == {"a": {"value": "0"}}
 
 
-def test_new_taints_get_the_time():
+def test_new_taints_get_a_timestamp():
     slices = find(SLICES)
     assert slices.stamp is not None
     old = create(slices, _slice([{"name": "a", "taints": [{"key": "k", "effect": "None"}]}]))

@@ -179,7 +179,7 @@ def test_v3_documents_are_consistent(group: str, version: str):
             assert "fieldValidation" in [parameter["name"] for parameter in patch["parameters"]]
 
 
-def test_fields_have_their_values():
+def test_enum_values_are_published():
     """`kubectl explain pod.spec.restartPolicy` shows them."""
     schemas = json.loads(openapi_document(catalog, "", "v1").body)["components"]["schemas"]
     core = "io.k8s.api.core.v1."

@@ -55,7 +55,7 @@ def test_pod_requests_cover_the_init_container_that_needs_most():
 
 
 def test_a_large_init_container_before_a_sidecar():
-    """The init container ends before the sidecar starts, so their requests are not added up."""
+    """The init container exits before the sidecar starts, so their requests are not added up."""
     spec = {
         "initContainers": [_container({"cpu": "5"}), _container({"cpu": "2"}, restartPolicy="Always")],
         "containers": [_container({"cpu": "1"})],
@@ -93,7 +93,7 @@ def test_pods_without_pod_level_resources_get_none():
     assert "resources" not in spec
 
 
-def test_amounts_of_many_containers_and_resources_are_added_in_linear_time():
+def test_many_containers_and_resources_are_summed_in_linear_time():
     """For each resource and container together, this would take minutes."""
     containers = [{"name": f"c{number}"} for number in range(3000)]
     requests = {f"example.com/{number}": "1Ki" for number in range(15_000)}

@@ -11,9 +11,9 @@ from apiserver.objects.meta.cel import (
     DYN,
     MAX_CALL_COST,
     MAX_TOTAL_COST,
-    Answer,
-    Authorizer,
     Budget,
+    CelAuthorizer,
+    CheckResult,
     CostError,
     compile_expression,
     parse_type,
@@ -65,7 +65,7 @@ def test_expensive_expressions_are_cancelled(text: str):
         cost(text, 50_000, l=list(range(300)), s="x" * 50_000)
 
 
-def test_no_long_text_is_built_above_the_limit():
+def test_no_long_string_is_built_above_the_limit():
     budget = Budget(50_000)
     with pytest.raises(CostError):
         compile_expression("'%s'.format([l])", {"l": DYN}).evaluate({"l": ["x" * 50_000] * 300}, budget)
@@ -93,7 +93,7 @@ def test_cost_grows_with_the_data():
 
 
 def test_expressions_can_ask_the_authorizer_only_twice():
-    authorizer = Authorizer(lambda **question: Answer(True))
+    authorizer = CelAuthorizer(lambda **attributes: CheckResult(True))
     check = "authorizer.group('').resource('pods').check('get').allowed()"
     assert 700_000 < cost(f"{check} && {check}", authorizer=authorizer) < MAX_CALL_COST
     with pytest.raises(CostError):
@@ -102,10 +102,10 @@ def test_expressions_can_ask_the_authorizer_only_twice():
 
 def test_evaluations_can_share_a_budget():
     budget = Budget(80)
-    program = compile_expression("l.all(x, x > 0)", {"l": DYN})
-    assert program.evaluate({"l": [1] * 10}, budget) is True
+    compiled = compile_expression("l.all(x, x > 0)", {"l": DYN})
+    assert compiled.evaluate({"l": [1] * 10}, budget) is True
     with pytest.raises(CostError):
-        program.evaluate({"l": [1] * 10}, budget)
+        compiled.evaluate({"l": [1] * 10}, budget)
     assert budget.left < 0
     with pytest.raises(CostError):
         compile_expression("true", {}).evaluate({}, budget)

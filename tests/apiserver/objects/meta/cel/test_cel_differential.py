@@ -1,4 +1,4 @@
-"""The CEL evaluator, compared with Google's for C++: each expression has the same value in both, or is an error in both."""
+"""Differential test against Google's C++ CEL evaluator: each expression has the same value or fails in both."""
 
 from __future__ import annotations
 

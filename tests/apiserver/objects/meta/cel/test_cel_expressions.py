@@ -84,7 +84,7 @@ spec.labels.transformMapEntry(k, v, {v: k}) == {'web': 'app', 'front': 'tier'}
 [0, 2].exists(x, 4 / x == 2)
 """
 
-TEXTS = r"""
+STRINGS = r"""
 spec.image.startsWith('docker.io/')
 spec.image.endsWith('.25')
 spec.image.contains('nginx')
@@ -165,7 +165,7 @@ string(timestamp('2026-01-01T00:00:00.5Z')) == '2026-01-01T00:00:00.5Z'
 """
 
 
-@pytest.mark.parametrize("text", (LANGUAGE + MACROS + TEXTS + KUBERNETES).strip().replace("\n\n", "\n").splitlines())
+@pytest.mark.parametrize("text", (LANGUAGE + MACROS + STRINGS + KUBERNETES).strip().replace("\n\n", "\n").splitlines())
 def test_expressions_are_true(text: str):
     assert evaluate(text) is True
 

@@ -1,4 +1,4 @@
-"""Long texts from clients are parsed in linear time. In quadratic or cubic time, each of these tests would take hours."""
+"""Long strings from clients are parsed in linear time. In quadratic time or worse, each test would take hours."""
 
 from __future__ import annotations
 

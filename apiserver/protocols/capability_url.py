@@ -1,0 +1,38 @@
+"""Capability URL: a token in the path authenticates the client.
+
+docs/decisions/0021-secret-in-the-test-api-url.md gives the reasons.
+"""
+
+from __future__ import annotations
+
+import secrets
+
+from apiserver.errors import StatusError
+from apiserver.protocols.forwarding import is_pod
+from kvcluster.process.listening import is_loopback
+
+HOST = "127.0.0.1"
+"""Where the server listens."""
+
+
+class CapabilityUrl:
+    """http://127.0.0.1:PORT/SECRET, with a new secret at each start. `source` tells users where to find the URL."""
+
+    def __init__(self, source: str) -> None:
+        self._secret = secrets.token_urlsafe(16)
+        self._source = source
+
+    def url(self, port: int) -> str:
+        return f"http://{HOST}:{port}/{self._secret}"
+
+    def open(self, path: str, host: str | None, client: str | None) -> list[str]:
+        """Authenticates a request, and returns the path segments after the secret.
+
+        `host` is from the request's Host header, and `client` is the peer's IP address. Raises Forbidden if the secret
+        is wrong, if the client is a pod, or if the host is not loopback (DNS rebinding).
+        """
+        _, secret, *segments = path.split("/")
+        is_ours = secrets.compare_digest(secret.encode(), self._secret.encode())
+        if not is_ours or is_pod(client or "") or not is_loopback(host or ""):
+            raise StatusError(403, "Forbidden", f"use the address {self._source}", {})
+        return segments

@@ -1,17 +1,97 @@
-"""All errors of the store, with etcd's texts.
+"""The errors of the store and its clients, with etcd's error messages.
 
-Errors do not know gRPC status codes: kvcluster/rpc/status.py maps errors to codes, and kvcluster/client/errors.py maps them back.
-Clients of etcd compare texts, so `str(error)` is exactly what etcd returns. A method that raises has changed nothing, unless it
-says otherwise.
+Clients of etcd compare messages, so `str(error)` is exactly what etcd returns. A method that raises has changed
+nothing, unless it says otherwise. Errors do not know gRPC status codes: kvcluster/rpc/status.py maps errors to codes,
+and kvcluster/client/errors.py maps them back.
 
-Texts: etcd 3.5, api/v3rpc/rpctypes.
+Upstream: api/v3rpc/rpctypes of etcd 3.5.
 """
 
 from __future__ import annotations
 
+__all__ = [
+    "AuthFailedError",
+    "AuthNotEnabledError",
+    "AuthOldRevisionError",
+    "BadLeaderTransfereeError",
+    "CompactedError",
+    "ConfigError",
+    "ConnectionLostError",
+    "CorruptClusterError",
+    "CorruptSnapshotError",
+    "DowngradeInProcessError",
+    "DuplicateKeyError",
+    "EmptyKeyError",
+    "EtcdError",
+    "FutureRevisionError",
+    "InternalError",
+    "InvalidAuthManagementError",
+    "InvalidAuthTokenError",
+    "InvalidClientApiVersionError",
+    "InvalidDowngradeTargetVersionError",
+    "InvalidMemberUrlsError",
+    "InvalidSortOptionError",
+    "KeyNotFoundError",
+    "KvClusterError",
+    "LeaderChangedError",
+    "LeaderTransferTimeoutError",
+    "LearnerNotReadyError",
+    "LeaseExistsError",
+    "LeaseNotFoundError",
+    "LeaseProvidedError",
+    "LeaseTtlTooLargeError",
+    "LostDataError",
+    "MemberExistsError",
+    "MemberNotFoundError",
+    "MemberNotLearnerError",
+    "MemberRemovedError",
+    "MembershipConflictError",
+    "NoInflightDowngradeError",
+    "NoLeaderError",
+    "NoPasswordUserError",
+    "NoSpaceError",
+    "NotEnoughStartedMembersError",
+    "NotLeaderError",
+    "NotSupportedForLearnerError",
+    "PasswordTooLongError",
+    "PeerUrlExistsError",
+    "PermissionDeniedError",
+    "PermissionNotGivenError",
+    "PermissionNotGrantedError",
+    "ProposalDroppedError",
+    "RequestTimeoutError",
+    "RequestTooLargeError",
+    "RoleAlreadyExistsError",
+    "RoleEmptyError",
+    "RoleNotFoundError",
+    "RoleNotGrantedError",
+    "RootRoleNotExistError",
+    "RootUserNotExistError",
+    "StoppedError",
+    "TooManyLearnersError",
+    "TooManyOpsError",
+    "TooManyRequestsError",
+    "UnhealthyClusterError",
+    "UnimplementedError",
+    "UnknownMethodError",
+    "UnreadableEntryError",
+    "UserAlreadyExistsError",
+    "UserEmptyError",
+    "UserNotFoundError",
+    "ValueProvidedError",
+    "WatchCanceledError",
+    "WatchRangeEmptyError",
+    "WrongDowngradeVersionFormatError",
+    "WrongLoopError",
+]
+
 
 class KvClusterError(Exception):
-    """Base class of all errors that kvcluster raises on purpose."""
+    """Base class of all errors that kvcluster raises on purpose.
+
+    Args:
+        text: The error message. The default is the class attribute `text`.
+    """
 
     text = ""
 
@@ -20,7 +100,7 @@ class KvClusterError(Exception):
 
 
 class ConfigError(KvClusterError):
-    """An invalid flag, argument or file; the text names it and says what is expected."""
+    """A flag, argument or file is invalid. The message names it and says what is expected."""
 
 
 class WrongLoopError(KvClusterError, RuntimeError):
@@ -30,7 +110,7 @@ class WrongLoopError(KvClusterError, RuntimeError):
 
 
 class EtcdError(KvClusterError):
-    """An error of etcd's API; subclasses have its exact text."""
+    """An error of etcd's API. Each subclass has etcd's exact message."""
 
 
 class EmptyKeyError(EtcdError):
@@ -70,7 +150,11 @@ class RequestTooLargeError(EtcdError):
 
 
 class CompactedError(EtcdError):
-    """The requested revision has been compacted. `compact_revision` is 0 if it is not known."""
+    """The requested revision has been compacted.
+
+    Attributes:
+        compact_revision: The oldest revision that is still available, or 0 if it is not known.
+    """
 
     text = "etcdserver: mvcc: required revision has been compacted"
 
@@ -148,7 +232,7 @@ class WatchCanceledError(EtcdError):
 
 
 class UserEmptyError(EtcdError):
-    """Also raised for a request without a token, if one is required."""
+    """The user name is empty, or a request has no token although authentication is enabled."""
 
     text = "etcdserver: user name is empty"
 
@@ -288,19 +372,19 @@ class NotSupportedForLearnerError(EtcdError):
 
 
 class MembershipConflictError(EtcdError):
-    """Another change of members was committed first; the caller checks again and retries. Never sent to clients."""
+    """Another membership change was committed first, so the caller must check again and retry. Clients never see it."""
 
     text = "kvcluster: another change of members came first"
 
 
 class UnreadableEntryError(EtcdError):
-    """A log entry that no version of this program would have proposed. All members skip it."""
+    """A log entry that no version of kvcluster would have proposed. All members skip it."""
 
     text = "kvcluster: an entry of the log cannot be read"
 
 
 class InternalError(EtcdError):
-    """A bug in the server, which has raised this exception. A write may have happened."""
+    """The server raised an unexpected exception, which is a bug. A write may have taken effect."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(f"internal error: {type(error).__name__}")
@@ -313,33 +397,34 @@ class MemberRemovedError(KvClusterError):
 
 
 class LostDataError(KvClusterError):
-    """A member has lost data that it had stored, so this one stops: its answers may differ from those of the others."""
+    """A member has lost persisted data. This member stops, because its responses may differ from those of the others."""
 
     def __init__(self, noticed: str) -> None:
         super().__init__(
-            f"data of this cluster was lost: {noticed}. Was the data directory of a member replaced by an older copy? Remove that "
-            "member (etcdctl member remove), add it again, and start it with an empty data directory"
+            f"data of this cluster was lost: {noticed}. Was the data directory of a member replaced by an older copy? Remove "
+            "that member (etcdctl member remove), add it again, and start it with an empty data directory"
         )
 
 
 class UnimplementedError(EtcdError):
-    """An RPC that this server does not support; the text names it."""
+    """This server does not support the RPC that the message names."""
 
 
 class WatchRangeEmptyError(EtcdError):
-    """A watch of [key, range_end) with key >= range_end."""
+    """The range of a watch is empty, because key >= range_end."""
 
     text = "mvcc: watcher range is empty"
 
 
 class CorruptSnapshotError(KvClusterError):
-    """Invalid snapshot data; the text says which part, and what is wrong."""
+    """The data of a snapshot is invalid. The message says which section, and what is wrong."""
 
 
 class ConnectionLostError(KvClusterError, ConnectionError):
-    """No endpoint could be reached, or the connection broke before the answer came.
+    """No endpoint could be reached, or the connection was lost before the response arrived.
 
-    `maybe_done`: the request may have reached the server, so a write may or may not have happened.
+    Attributes:
+        maybe_done: Whether the request may have reached the server. If so, a write may or may not have taken effect.
     """
 
     text = "connection lost"

@@ -1,4 +1,4 @@
-"""Reads the kubeconfig file that the caller names, for clients of Kubernetes API servers.
+"""Loads a kubeconfig file from an explicit path, for clients of Kubernetes API servers.
 
 No other file is searched: no KUBECONFIG, no ~/.kube/config, no in-cluster token. Otherwise a client of a test cluster could end
 up connecting to the user's production cluster. A missing or invalid file raises KubeconfigError with the file, the entry and what
@@ -7,8 +7,8 @@ is expected.
 Supported: contexts, http and https servers, CA certificates and client certificates (file or data), insecure-skip-tls-verify,
 tls-server-name, bearer tokens (value or file), and exec plugins, which are run once: the client has to be created again when
 their token expires.
-Rejected: auth providers, passwords and impersonation (`as`), because without them the client would connect as somebody else.
-Source of the format: client-go tools/clientcmd/api/v1 and pkg/apis/clientauthentication/v1.
+Rejected: auth providers, passwords and impersonation (`as`), because without them the client would connect as another user.
+Upstream: client-go tools/clientcmd/api/v1 and pkg/apis/clientauthentication/v1.
 """
 
 from __future__ import annotations
@@ -31,14 +31,20 @@ PLUGIN_S = 60.0
 
 
 class KubeconfigError(Exception):
-    """The file cannot be used; the message says why."""
+    """A kubeconfig file is missing or invalid. The message names the file and the entry."""
 
 
 class Kubeconfig(NamedTuple):
-    """The settings of one context.
+    """The connection settings of one kubeconfig context.
 
-    ssl_context: None for http. namespace: "default" if the context has none.
-    authority, certificate, key: CA certificate, client certificate and its key, as PEM; empty if there are none.
+    Attributes:
+        server: The URL of the API server.
+        token: The bearer token, or "".
+        ssl_context: The TLS context, or None for an http:// server.
+        namespace: The context's namespace, or "default" if it has none.
+        authority: The CA bundle in PEM, or b"".
+        certificate: The client certificate in PEM, or b"".
+        key: The client certificate's private key in PEM, or b"".
     """
 
     server: str
@@ -54,7 +60,15 @@ class Kubeconfig(NamedTuple):
 
 
 def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubeconfig:
-    """Reads a context; default: the file's current-context. Raises KubeconfigError."""
+    """Loads one context of a kubeconfig file, and runs its exec plugin if it has one.
+
+    Args:
+        path: The file. There is no default.
+        context: The name of the context. The default is the file's current-context.
+
+    Raises:
+        KubeconfigError: The file is missing or invalid, or the exec plugin failed.
+    """
     if not os.fspath(path):
         raise KubeconfigError("a kubeconfig path is required; there is no default")
     file = Path(path)

@@ -1,4 +1,4 @@
-"""Which links between members are cut, slow or lossy.
+"""Network faults between members: partitions, latency and packet loss.
 
 The in-memory transport (peer/memory.py) uses it directly; the proxy between member processes (peer/proxy.py) reads it as JSON.
 """
@@ -28,11 +28,13 @@ def find_sides(members: Iterable[str], groups: Iterable[Iterable[str]]) -> dict[
 
 @dataclass
 class Links:
-    """Members are identified by name.
+    """The faults of the links between members. All attributes are keyed by member name.
 
-    routes: by member, the URL that it advertises to the others, and the URL that it listens on. groups: by member, its side of a
-    partition; members without a side reach all others. delays_s: how much later messages from and to a member arrive. losses:
-    the probability, 0 to 1, that such a message is lost.
+    Attributes:
+        routes: The URL that a member advertises to its peers, and the URL that it listens on.
+        groups: A member's side of a partition. Members without a side reach all others.
+        delays_s: The latency that is added to messages from and to a member, in seconds.
+        losses: The probability, from 0 to 1, that such a message is lost.
     """
 
     routes: dict[str, tuple[str, str]] = field(default_factory=dict)
@@ -53,7 +55,7 @@ class Links:
             settings.pop(member, None)
 
     def heal(self) -> None:
-        """Ends the partition, all delays and all losses."""
+        """Heals the partition, and removes all latency and loss."""
         self.groups, self.delays_s, self.losses = {}, {}, {}
 
     @property

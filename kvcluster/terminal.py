@@ -1,6 +1,7 @@
-"""Text on terminals and in logs. Much of it comes from elsewhere: names and messages of objects, files, answers of servers.
+"""Sanitizes terminal and log output, against injected escape sequences and CI commands.
 
-Everything that the commands print passes `clean`: by `say`, by `new_console` for tables and colours, and by `Lines` for logs.
+Much of the output is untrusted: names and messages of objects, files, responses of servers. Everything that the
+commands print goes through `clean`: by `say`, by `new_console` for tables and colours, and by `LogFormatter` for logs.
 """
 
 from __future__ import annotations
@@ -12,30 +13,30 @@ from typing import Any, TextIO
 _UNSEEN = re.compile(
     "[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]|\r(?!\n)"
 )
-"""Characters that control a terminal, hide or reorder text, or cannot be encoded. Tabs and ends of lines are not among them."""
+"""Characters that control a terminal, hide or reorder text, or cannot be encoded. Tabs and newlines are not among them."""
 _COMMAND = re.compile(r"^\s*:(?=:)|#(?=#\w*\[)", re.M)
 """The first character of what a CI service takes for a command in the output of a job: "::error …" at the beginning of a line
 (GitHub), and "##vso[…]", "##[…]" (Azure, GitHub) and "##teamcity[…]" anywhere."""
 
 
 def clean(text: str) -> str:
-    """The text as it may be printed: control characters as in "\\x1b", and a space breaks commands for CI services."""
+    """Escapes control characters, as in "\\x1b", and breaks CI commands by inserting a space."""
     text = _UNSEEN.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
     return _COMMAND.sub(r"\g<0> ", text)
 
 
 def to_line(text: str) -> str:
-    """The same for a value within a line: ends of lines and tabs are shown, too."""
+    """Like `clean`, for a value within a line: newlines and tabs are escaped too."""
     return clean(text.replace("\r", r"\r")).replace("\n", r"\n").replace("\t", r"\t")
 
 
 def say(text: object = "", *, file: TextIO | None = None, end: str = "\n", flush: bool = False) -> None:
-    """Prints a text, which may have several lines. file: standard output by default."""
+    """Like `print`, but sanitizes the string, which may have several lines."""
     print(clean(str(text)), file=file, end=end, flush=flush)
 
 
 def new_console(**options: Any) -> Any:
-    """A rich.console.Console, whose own control sequences work. Texts contain no markup. options: those of the class."""
+    """Returns a rich.console.Console that sanitizes its output and ignores markup. `options` go to its constructor."""
     from rich.console import Console, ConsoleOptions, RenderableType  # here, because few commands print tables
     from rich.segment import Segment
 
@@ -47,8 +48,8 @@ def new_console(**options: Any) -> Any:
     return CleanConsole(**{"markup": False, "emoji": False, **options})
 
 
-class Lines(logging.Formatter):
-    """Formats the lines of a log."""
+class LogFormatter(logging.Formatter):
+    """Formats and sanitizes log records."""
 
     def __init__(self) -> None:
         super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")
@@ -58,7 +59,7 @@ class Lines(logging.Formatter):
 
 
 def log_to_terminal(level: str) -> None:
-    """Logs to standard error. level: as in the module logging."""
+    """Logs to standard error, from a level of the `logging` module upwards."""
     handler = logging.StreamHandler()
-    handler.setFormatter(Lines())
+    handler.setFormatter(LogFormatter())
     logging.basicConfig(level=level, handlers=[handler])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kvcluster import __version__
 
 
-def program_name() -> str:
+def build_version() -> str:
     """Returns "kvcluster VERSION", followed by " compiled" in the compiled build (docs/fast.md)."""
     build = "" if __file__.endswith(".py") else " compiled"  # setup.py compiles this module, too
     return f"kvcluster {__version__}{build}"

@@ -43,6 +43,14 @@ class Term(NamedTuple):
     allowed_in: tuple[str, ...] = ()
 
 
+OPENAPI_FILES = (
+    "apiserver/server/aggregation/documents.py",
+    "tests/apiserver/server/aggregation/",
+    "tests/apiserver/server/assembly/test_server_aggregation.py",
+    "tests/apiserver/server/http/test_http_documents.py",
+)
+"""Files that use the field `definitions` of OpenAPI v2."""
+
 TERMS = (
     Term(r"(sub)?folders?", "directory"),
     Term(r"refus(e[sd]?|ing|als?)", "reject, deny"),
@@ -58,12 +66,12 @@ TERMS = (
     Term(
         r"definitions?",
         "CRD",
-        (*OPENAPI_MODULES, "tools/", "examples/third_party/ansible.yaml"),
+        (*OPENAPI_MODULES, "tools/", "examples/third_party/ansible.yaml", *OPENAPI_FILES),
     ),
     Term(r"majorit(y|ies)", "quorum", ("kvcluster/raft/quorum.py",)),
     Term(r"this machine", "the host, localhost"),
     Term(r"processors?", "CPU, core"),
-    Term(r"journals?", "request log, WAL"),
+    Term(r"journals?", "request log, WAL", ("kvcluster/process/file_locks.py",)),
     Term(r"mend(s|ed|ing)?", "fix, recover, heal"),
     Term(r"trials?", "check"),
     Term(r"somebody", "a client, a user"),
@@ -72,7 +80,8 @@ TERMS = (
     Term(r"steerable", "virtual (clock)"),
 )
 EXCEPTIONS = re.compile(
-    r"connections? (is |are |was |were )?refused|refus\w+ (\w+ )?connections?|refused stream|custom resource definitions?"
+    r"connections? (is |are |was |were )?refused|refus\w+ (\w+ )?connections?|refused stream|"
+    r"column definitions|hides previous definition|custom resource definitions?"
     r"|(column|configuration|port|hides previous) definitions?"
 )
 """Phrases in which a replaced word is the standard one."""

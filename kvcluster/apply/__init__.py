@@ -1,9 +1,10 @@
-"""Applies committed log entries to the replicated state; the same entries give the same state on every member.
+"""The replicated state machine: applies committed log entries deterministically. Upstream: server/etcdserver/apply.
 
 applier     the table of operations; entry point of the package
 checks      validates requests before they enter the log
-requests    requests as plain objects, read from their bytes
+requests    requests as plain objects, with fast parsers
 txn_plan    a parsed transaction, for checking and executing it
+put_if      the compare-and-swap transaction, built without protobuf
 kv, txn, lease, attributes, alarm, auth, membership    implement the operations
 ranges      reads, on the store or inside a transaction
 wire        encodes response bodies
@@ -17,7 +18,7 @@ from kvcluster.apply.applier import Applier, check_forwarded
 from kvcluster.apply.auth import check_access, check_lease_keys, check_txn_access, encode_identity
 from kvcluster.apply.checks import check_delete_range, check_put, check_range, check_txn, is_serializable
 from kvcluster.apply.kv import encode_put
-from kvcluster.apply.membership import Membership, MembershipChange, Seat, check_urls, encode_change
+from kvcluster.apply.membership import Membership, MembershipChange, RaftAttributes, check_urls, encode_change
 from kvcluster.apply.put_if import encode_put_if, plan_put_if
 from kvcluster.apply.ranges import has_filters, select_range
 from kvcluster.apply.requests import KeyRead, PutFields, parse_put, parse_range

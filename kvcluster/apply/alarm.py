@@ -1,6 +1,6 @@
-"""Cluster-wide alarms, and the requests that are rejected while they are active (etcd: server/etcdserver/apply).
+"""Cluster-wide alarms, and the requests that they block. Upstream: server/etcdserver/apply.
 
-    NOSPACE    a member's store exceeds its quota: rejects everything that adds data; deletes, compaction and reads go on
+    NOSPACE    a member's store exceeds its quota: rejects everything that adds data; deletes, compaction and reads still work
     CORRUPT    the members' data differ: rejects all reads and writes through the log
 
 An alarm is (type, member). It stays active until it is disarmed, even if its cause has gone.

@@ -77,7 +77,7 @@ def check_forwarded(op: int, payload: bytes) -> Any:
 
 
 class Applier:
-    """See the module. `state` is the replicated state machine."""
+    """Applies log entries to `state`, the replicated state machine, and serves reads from it."""
 
     __slots__ = ("state",)
 
@@ -110,7 +110,7 @@ class Applier:
                 )
             parse, function = _TABLE[op]
             request = parsed if parsed is not None else parse(payload)
-        except Exception:  # as above
+        except Exception:  # deterministic, as in `apply`
             return Applied(state.store.revision, b"", UnreadableEntryError())
         try:
             check_access(state, op, who, request)

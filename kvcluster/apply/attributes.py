@@ -1,4 +1,4 @@
-"""Applies what a member publishes at its start (name and client URLs; etcd: member attributes), and the target of a downgrade."""
+"""Applies the member attributes (name and client URLs) that a member publishes at startup, and downgrade targets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Applies changes of users and roles, and checks whether the user of an entry may do what it asks for.
+"""Applies changes of users and roles, and authorizes each log entry for its user.
 
 An entry contains its user (ops.AUTHORIZED): the name, and the auth revision that the proposing member found. Permissions are
 checked when the entry is applied, not before, so every member decides with the same data.
@@ -15,29 +15,29 @@ from kvcluster.apply import ops
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.state import State
 from kvcluster.apply.txn_plan import DELETE_RANGE, PUT, RANGE, TXN, Op, TxnPlan, plan_txn
-from kvcluster.auth import AuthStore, Identity, Permission
+from kvcluster.auth import AuthInfo, AuthStore, KeyPermission
 from kvcluster.errors import InvalidAuthManagementError, PermissionNotGivenError
 
 _HEAD: Final = struct.Struct(">QH")
 
 
-def encode_identity(who: Identity) -> bytes:
+def encode_identity(who: AuthInfo) -> bytes:
     """Encodes the user between an entry's head and the request: revision, length of the name, name."""
     name = who.user.encode()
     return _HEAD.pack(who.revision, len(name)) + name
 
 
-def split_identity(data: bytes) -> tuple[Identity, bytes]:
+def split_identity(data: bytes) -> tuple[AuthInfo, bytes]:
     """Returns (user, request)."""
     revision, length = _HEAD.unpack_from(data)
     end = _HEAD.size + length
-    return Identity(data[_HEAD.size : end].decode(), revision), data[end:]
+    return AuthInfo(data[_HEAD.size : end].decode(), revision), data[end:]
 
 
 # ---- authorization ----
 
 
-def _check_put(state: State, who: Identity, request: Any) -> None:
+def _check_put(state: State, who: AuthInfo, request: Any) -> None:
     """Attaching a key to a lease allows deleting the lease's other keys, so the user must be allowed to write them."""
     auth = state.auth
     auth.check_put(who, request.key)
@@ -47,19 +47,19 @@ def _check_put(state: State, who: Identity, request: Any) -> None:
         auth.check_range(who, request.key)
 
 
-def _check_delete_range(state: State, who: Identity, request: pb.DeleteRangeRequest) -> None:
+def _check_delete_range(state: State, who: AuthInfo, request: pb.DeleteRangeRequest) -> None:
     state.auth.check_put(who, request.key, request.range_end)
     if request.prev_kv:
         state.auth.check_range(who, request.key, request.range_end)
 
 
-def _check_txn(state: State, who: Identity, request: pb.TxnRequest | TxnPlan) -> None:
+def _check_txn(state: State, who: AuthInfo, request: pb.TxnRequest | TxnPlan) -> None:
     """Compares count as reads. Both branches are checked, whichever runs, and nested transactions too."""
     plan = request if isinstance(request, TxnPlan) else plan_txn(request)
     check_txn_access(state, who, plan)
 
 
-def check_txn_access(state: State, who: Identity, plan: TxnPlan) -> None:
+def check_txn_access(state: State, who: AuthInfo, plan: TxnPlan) -> None:
     """Raises like AuthStore.check_range if `who` may not run the transaction."""
     for compare in plan.compares:
         state.auth.check_range(who, compare.key, compare.range_end)
@@ -67,7 +67,7 @@ def check_txn_access(state: State, who: Identity, plan: TxnPlan) -> None:
         _check_op(state, who, op)
 
 
-def _check_op(state: State, who: Identity, op: Op) -> None:
+def _check_op(state: State, who: AuthInfo, op: Op) -> None:
     kind, request = op
     if kind == RANGE:
         state.auth.check_range(who, request.key, request.range_end)
@@ -79,22 +79,22 @@ def _check_op(state: State, who: Identity, op: Op) -> None:
         check_txn_access(state, who, request)
 
 
-def check_lease_keys(state: State, who: Identity, lease: int) -> None:
+def check_lease_keys(state: State, who: AuthInfo, lease: int) -> None:
     """Checks that `who` may write all keys of a lease. Does nothing if the lease does not exist."""
     found = state.lessor.find(lease)
     for key in found.keys if found is not None else ():
         state.auth.check_put(who, key)
 
 
-def _check_authenticated(state: State, who: Identity, request: Any) -> None:
+def _check_authenticated(state: State, who: AuthInfo, request: Any) -> None:
     state.auth.check_authenticated(who)
 
 
-def _check_admin(state: State, who: Identity, request: Any) -> None:
+def _check_admin(state: State, who: AuthInfo, request: Any) -> None:
     state.auth.check_admin(who)
 
 
-_CHECKS: Final[dict[int, Callable[[State, Identity, Any], None]]] = {
+_CHECKS: Final[dict[int, Callable[[State, AuthInfo, Any], None]]] = {
     ops.PUT: _check_put,
     ops.DELETE_RANGE: _check_delete_range,
     ops.TXN: _check_txn,
@@ -105,7 +105,7 @@ _CHECKS: Final[dict[int, Callable[[State, Identity, Any], None]]] = {
 }
 
 
-def check_access(state: State, op: int, who: Identity, request: Any) -> None:
+def check_access(state: State, op: int, who: AuthInfo, request: Any) -> None:
     """Raises an error if this user may not do what the entry requests. Operations without a check come from the server itself."""
     check = _CHECKS.get(op)
     if check is not None:
@@ -129,7 +129,7 @@ def _grant_permission(auth: AuthStore, request: pb.AuthRoleGrantPermissionReques
     key, range_end = request.perm.key, request.perm.range_end
     if not key or (range_end not in (b"", b"\x00") and key >= range_end):
         raise InvalidAuthManagementError
-    auth.grant_permission(request.name, Permission(request.perm.permType, key, range_end))
+    auth.grant_permission(request.name, KeyPermission(request.perm.permType, key, range_end))
 
 
 _CHANGES: Final[dict[int, tuple[Any, Callable[[AuthStore, Any], None]]]] = {

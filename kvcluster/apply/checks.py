@@ -1,6 +1,7 @@
-"""Validates requests before they are proposed, with etcd's errors in etcd's order (etcd: server/etcdserver/api/v3rpc/key.go).
+"""Validates requests before they are proposed, with etcd's errors in etcd's order.
 
 Each function raises an EtcdError or returns. The content of the store does not matter here.
+Upstream: server/etcdserver/api/v3rpc/key.go.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ def _check_ops(plan: TxnPlan, max_ops: int) -> None:
         elif kind == TXN:
             _check_ops(request, max_ops - count)
         else:
-            raise KeyNotFoundError  # an empty oneof; etcd returns this text
+            raise KeyNotFoundError  # an empty oneof; etcd returns this message
 
 
 class _Deletes:
@@ -154,5 +155,5 @@ def _interval(key: bytes, range_end: bytes) -> Interval:
 
 
 def is_serializable(plan: TxnPlan) -> bool:
-    """Whether a read-only transaction may be answered from this member's own state; also true for an empty one."""
+    """Whether a read-only transaction may be served from this member's own state; also true for an empty one."""
     return all(request.serializable for branch in (plan.success, plan.failure) for _, request in branch)

@@ -1,4 +1,4 @@
-"""Applies the grant and revocation of leases. Renewals are handled by the leader, without log entries (lease/lessor.py)."""
+"""Applies lease grants and revocations. The leader handles keep-alives without log entries (lease/lessor.py)."""
 
 from __future__ import annotations
 

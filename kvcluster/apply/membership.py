@@ -1,7 +1,8 @@
-"""The members of the cluster: replicated state, changed one member at a time by raft entries of type CONF_CHANGE.
+"""Cluster membership: replicated state, changed one member at a time by Raft entries of type CONF_CHANGE.
 
 An entry contains the whole new membership and the version it was derived from. So the proposer knows the result, only one of two
 concurrent changes takes effect, and a member that joins later needs nothing but the log.
+Upstream: server/etcdserver/api/membership.
 """
 
 from __future__ import annotations
@@ -15,49 +16,55 @@ from kvcluster.apply.applied import Applied
 from kvcluster.errors import InvalidMemberUrlsError, MembershipConflictError
 
 
-class Seat(NamedTuple):
-    """A member's entry. Learners receive the log but do not vote."""
+class RaftAttributes(NamedTuple):
+    """A member's peer URLs and learner status. Learners receive the log but do not vote."""
 
     peer_urls: tuple[str, ...]
     is_learner: bool = False
 
 
 class Membership:
-    """`seats`: members by id. `removed`: ids that must never be used again. `version`: number of changes so far."""
+    """The current members of the cluster.
 
-    __slots__ = ("version", "seats", "removed", "on_change")
+    Attributes:
+        members: The members by ID.
+        removed: The IDs that must never be used again.
+        version: The number of changes so far.
+    """
+
+    __slots__ = ("version", "members", "removed", "on_change")
 
     def __init__(self) -> None:
         self.version = 0
-        self.seats: dict[int, Seat] = {}
+        self.members: dict[int, RaftAttributes] = {}
         self.removed: dict[int, None] = {}
         self.on_change: Callable[[], object] = lambda: None
         """Called when an entry changes the membership."""
 
     @property
     def voters(self) -> list[int]:
-        return sorted(id for id, seat in self.seats.items() if not seat.is_learner)
+        return sorted(id for id, member in self.members.items() if not member.is_learner)
 
     @property
     def learners(self) -> list[int]:
-        return sorted(id for id, seat in self.seats.items() if seat.is_learner)
+        return sorted(id for id, member in self.members.items() if member.is_learner)
 
-    def with_seat(self, id: int, seat: Seat) -> MembershipChange:
+    def with_member(self, id: int, member: RaftAttributes) -> MembershipChange:
         """The change that adds a member or replaces its entry."""
-        return MembershipChange(self.version, self.seats | {id: seat}, self.removed)
+        return MembershipChange(self.version, self.members | {id: member}, self.removed)
 
     def without(self, id: int) -> MembershipChange:
-        seats = {each: seat for each, seat in self.seats.items() if each != id}
-        return MembershipChange(self.version, seats, self.removed | {id: None})
+        members = {each: member for each, member in self.members.items() if each != id}
+        return MembershipChange(self.version, members, self.removed | {id: None})
 
     def to_json(self) -> list[Any]:
-        return [self.version, _seats_to_json(self.seats), sorted(self.removed)]
+        return [self.version, _members_to_json(self.members), sorted(self.removed)]
 
     def load_json(self, value: list[Any]) -> None:
         """Raises ValueError, TypeError; nothing has changed then."""
-        version, seats, removed = value
+        version, members, removed = value
         self.version = int(version)
-        self.seats = _seats_of(seats)
+        self.members = _members_of(members)
         self.removed = dict.fromkeys(map(int, removed))
 
 
@@ -65,7 +72,7 @@ class MembershipChange(NamedTuple):
     """The new membership. base: the version it was derived from."""
 
     base: int
-    seats: dict[int, Seat]
+    members: dict[int, RaftAttributes]
     removed: dict[int, None]
 
 
@@ -85,27 +92,29 @@ def check_urls(urls: Sequence[str]) -> tuple[str, ...]:
 
 
 def encode_change(change: MembershipChange) -> bytes:
-    return json.dumps([change.base, _seats_to_json(change.seats), sorted(change.removed)]).encode()
+    return json.dumps([change.base, _members_to_json(change.members), sorted(change.removed)]).encode()
 
 
 def decode_change(payload: bytes) -> MembershipChange:
     """Raises ValueError, TypeError, InvalidMemberUrlsError for changes that no member proposes, and that would stop the
     cluster."""
-    base, seats, removed = json.loads(payload)
-    change = MembershipChange(base, _seats_of(seats), dict.fromkeys(map(int, removed)))
-    for seat in change.seats.values():
-        check_urls(seat.peer_urls)
-    if all(seat.is_learner for seat in change.seats.values()) or not all(0 < id < 1 << 64 for id in change.seats):
+    base, members, removed = json.loads(payload)
+    change = MembershipChange(base, _members_of(members), dict.fromkeys(map(int, removed)))
+    for member in change.members.values():
+        check_urls(member.peer_urls)
+    if all(member.is_learner for member in change.members.values()) or not all(
+        0 < id < 1 << 64 for id in change.members
+    ):
         raise ValueError("a cluster needs members, and at least one that votes")
     return change
 
 
-def _seats_to_json(seats: dict[int, Seat]) -> list[Any]:
-    return [[id, list(seat.peer_urls), seat.is_learner] for id, seat in sorted(seats.items())]
+def _members_to_json(members: dict[int, RaftAttributes]) -> list[Any]:
+    return [[id, list(member.peer_urls), member.is_learner] for id, member in sorted(members.items())]
 
 
-def _seats_of(value: list[Any]) -> dict[int, Seat]:
-    return {int(id): Seat(tuple(urls), bool(is_learner)) for id, urls, is_learner in value}
+def _members_of(value: list[Any]) -> dict[int, RaftAttributes]:
+    return {int(id): RaftAttributes(tuple(urls), bool(is_learner)) for id, urls, is_learner in value}
 
 
 def apply_membership(state: Any, change: MembershipChange) -> Applied:
@@ -114,7 +123,7 @@ def apply_membership(state: Any, change: MembershipChange) -> Applied:
     if change.base != membership.version:
         raise MembershipConflictError
     membership.version += 1
-    membership.seats, membership.removed = change.seats, change.removed
+    membership.members, membership.removed = change.members, change.removed
     for id in change.removed:
         state.attributes.pop(id, None)
     membership.on_change()

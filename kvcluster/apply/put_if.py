@@ -1,7 +1,7 @@
-"""Builds the transaction of an optimistic write without protobuf: puts a key if its mod_revision is unchanged, else reads it.
+"""Builds a compare-and-swap transaction without protobuf: puts a key if its mod_revision matches, else reads it.
 
-Kubernetes' storage sends it for every create and update. A client in the member's process need not build a message of five parts
-that is taken apart again at once: `encode_put_if` returns the request bytes for the log, `plan_put_if` the plan for applying
+Kubernetes' storage sends it for every create and update. A client in the member's process need not build five nested messages
+that are parsed again at once: `encode_put_if` returns the request bytes for the log, `plan_put_if` the plan for applying
 them. Tests compare both with the messages of kvcluster.pb.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvcluster.apply.kv import encode_put
-from kvcluster.apply.requests import Condition, KeyRead, PutFields
+from kvcluster.apply.requests import KeyRead, ParsedCompare, PutFields
 from kvcluster.apply.txn_plan import PUT, RANGE, TxnPlan
 from kvcluster.encoding.varints import encode_varint
 
@@ -36,5 +36,5 @@ def encode_put_if(fields: PutFields, mod_revision: int) -> bytes:
 
 
 def plan_put_if(fields: PutFields, mod_revision: int) -> TxnPlan:
-    compare = Condition(fields.key, b"", _MOD, _EQUAL, mod_revision)
+    compare = ParsedCompare(fields.key, b"", _MOD, _EQUAL, mod_revision)
     return TxnPlan([compare], [(PUT, fields)], [(RANGE, KeyRead(fields.key))], is_swap=True)

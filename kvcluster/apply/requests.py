@@ -1,4 +1,4 @@
-"""The requests of clients as plain objects, and how to read the most frequent ones from their bytes.
+"""Client requests as plain objects, with fast parsers for the most frequent ones.
 
 Creating a message of the protobuf library, and reading its fields one by one, costs more than the rest of a small request. So the
 usual forms are read here:
@@ -61,7 +61,7 @@ class KeyRead:
         self.serializable = serializable
 
 
-class Condition(NamedTuple):
+class ParsedCompare(NamedTuple):
     """A Compare. target, result: its enums. expected: the value to compare the field with that `target` names."""
 
     key: bytes
@@ -77,14 +77,14 @@ def put_fields(request: pb.PutRequest) -> PutFields:
     )
 
 
-def plan_compare(compare: pb.Compare) -> Condition:
+def plan_compare(compare: pb.Compare) -> ParsedCompare:
     """An unknown target compares zero with zero, as in etcd."""
     target = compare.target
     expected = getattr(compare, _EXPECTED[target]) if 0 <= target < len(_EXPECTED) else 0
-    return Condition(compare.key, compare.range_end, target, compare.result, expected)
+    return ParsedCompare(compare.key, compare.range_end, target, compare.result, expected)
 
 
-# These read the message in data[at:end]; end 0: that of data. They raise DecodeError.
+# These parse the message in data[at:end]; end 0 means the end of the data. They raise DecodeError.
 
 
 def parse_put(data: bytes, at: int = 0, end: int = 0) -> PutFields:
@@ -125,7 +125,7 @@ def parse_range(data: bytes, at: int = 0, end: int = 0) -> KeyRead | pb.RangeReq
     return pb.RangeRequest.FromString(data[at:end])
 
 
-def parse_compare(data: bytes, at: int, end: int) -> Condition:
+def parse_compare(data: bytes, at: int, end: int) -> ParsedCompare:
     try:
         begin = at
         result = 0
@@ -147,7 +147,7 @@ def parse_compare(data: bytes, at: int, end: int) -> Condition:
         ):
             expected, stop = read_varint(data, key_end + 1)
             if stop == end and expected < _NEGATIVE:
-                return _new(Condition, (data[at + 2 : key_end], b"", target, result, expected))
+                return _new(ParsedCompare, (data[at + 2 : key_end], b"", target, result, expected))
     except IndexError:
         pass
     return plan_compare(pb.Compare.FromString(data[begin:end]))

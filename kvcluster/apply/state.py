@@ -13,9 +13,9 @@ from kvcluster.apply.membership import Membership
 from kvcluster.auth import AuthStore
 from kvcluster.lease import Lessor
 from kvcluster.mvcc import Store
-from kvcluster.watch import Hub
+from kvcluster.watch import WatchHub
 
-SEAT_BYTES: Final = 8
+MEMBER_ID_BYTES: Final = 8
 """Size of a member's id, in addition to its URLs."""
 
 
@@ -35,7 +35,7 @@ class State:
         "txn_count",
     )
 
-    def __init__(self, store: Store, lessor: Lessor, hub: Hub) -> None:
+    def __init__(self, store: Store, lessor: Lessor, hub: WatchHub) -> None:
         self.store = store
         self.lessor = lessor
         self.hub = hub
@@ -47,7 +47,7 @@ class State:
         self.reset_counts()
 
     def reset_counts(self) -> None:
-        """Begins to count anew: operations from before the start of this process do not count."""
+        """Resets the operation counters: operations from before the start of this process do not count."""
         self.range_count = self.put_count = self.delete_count = self.txn_count = 0
 
     def count(self, *, ranges: int = 0, puts: int = 0, deletes: int = 0) -> None:
@@ -61,5 +61,7 @@ class State:
     @property
     def size_bytes(self) -> int:
         """Size of all stored versions and members. Never 0, because etcdctl divides by it."""
-        seats = sum(SEAT_BYTES + sum(map(len, seat.peer_urls)) for seat in self.membership.seats.values())
-        return self.store.size_bytes + max(seats, SEAT_BYTES)
+        members_bytes = sum(
+            MEMBER_ID_BYTES + sum(map(len, member.peer_urls)) for member in self.membership.members.values()
+        )
+        return self.store.size_bytes + max(members_bytes, MEMBER_ID_BYTES)

@@ -18,7 +18,7 @@ from kvcluster import pb
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.kv import apply_put, publish
 from kvcluster.apply.ranges import range_body
-from kvcluster.apply.requests import Condition, PutFields
+from kvcluster.apply.requests import ParsedCompare, PutFields
 from kvcluster.apply.state import State
 from kvcluster.apply.txn_plan import DELETE_RANGE, PUT, RANGE, TXN, Op, TxnPlan, plan_txn
 from kvcluster.apply.wire import (
@@ -44,7 +44,7 @@ LEASE_TARGET: Final = 4
 _TESTS: Final[tuple[Callable[[Any, Any], bool], ...]] = (eq, gt, lt, ne)
 
 
-def _holds_for(kv: KeyValue | None, condition: Condition) -> bool:
+def _holds_for(kv: KeyValue | None, condition: ParsedCompare) -> bool:
     """A missing operand counts as zero or empty. An unknown target compares as equal, an unknown operator is true (as in
     etcd)."""
     _, _, target, result, expected = condition
@@ -66,7 +66,7 @@ def _holds_for(kv: KeyValue | None, condition: Condition) -> bool:
     return _TESTS[result](found, expected) if 0 <= result <= 3 else True
 
 
-def condition_holds(store: Store, condition: Condition) -> bool:
+def condition_holds(store: Store, condition: ParsedCompare) -> bool:
     """For a range the condition must be true for all keys; an empty range counts as one missing key."""
     key, range_end, _, _, _ = condition
     if not range_end:

@@ -1,8 +1,8 @@
 """A parsed transaction, used both to check and to execute it.
 
 A TxnRequest is visited five times (validated, classified, compared, checked, executed). Asking a protobuf message which field of
-a `oneof` is set, and for the message inside, costs as much as the work itself, so it is done only once. Transactions of the usual
-parts (requests.py) need no such message at all.
+a `oneof` is set, and for the message inside, costs as much as the work itself, so it is done only once. Transactions with the
+usual operations (requests.py) need no such message at all.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from google.protobuf.message import DecodeError
 
 from kvcluster import pb
 from kvcluster.apply.requests import (
-    Condition,
     KeyRead,
+    ParsedCompare,
     parse_compare,
     parse_put,
     parse_range,
@@ -41,15 +41,20 @@ set."""
 
 
 class TxnPlan:
-    """What the checks ask about both branches, and about nested transactions, is found out once:
+    """A parsed transaction, with precomputed facts about both branches and nested transactions.
 
-    has_nested: whether an operation is a transaction. writes: the number of puts and deletes. ranges: the reads of more than one
-    key. is_swap: see `_read_swap`.
+    Attributes:
+        has_nested: Whether an operation is a transaction.
+        writes: The number of puts and deletes.
+        ranges: The reads of more than one key.
+        is_swap: Whether it is a compare-and-swap; see `_read_swap`.
     """
 
     __slots__ = ("compares", "success", "failure", "has_nested", "writes", "ranges", "is_swap")
 
-    def __init__(self, compares: list[Condition], success: list[Op], failure: list[Op], is_swap: bool = False) -> None:
+    def __init__(
+        self, compares: list[ParsedCompare], success: list[Op], failure: list[Op], is_swap: bool = False
+    ) -> None:
         self.compares = compares
         self.success = success
         self.failure = failure
@@ -96,8 +101,11 @@ def parse_txn(payload: bytes) -> TxnPlan:
 
 
 def _read_swap(data: bytes) -> TxnPlan | None:
-    """Reads a *swap*: if a condition holds it puts a key, otherwise it does nothing or reads one. Kubernetes sends one for each
-    write. Nothing in it has to be checked. Returns None for all others; raises the errors of `_read_txn`."""
+    """Parses a compare-and-swap: if a condition holds it puts a key, otherwise it does nothing or reads one.
+
+    Kubernetes sends one for each write. Nothing in it has to be checked. Returns None for all other transactions;
+    raises the errors of `_read_txn`.
+    """
     success = 2 + data[1]
     size, put = read_varint(data, success + 1)
     failure = put + size
@@ -122,7 +130,7 @@ def _read_swap(data: bytes) -> TxnPlan | None:
 
 
 def _read_txn(data: bytes) -> TxnPlan | None:
-    """Reads a TxnRequest part by part: 1 compare, 2 success, 3 failure, all repeated. Returns None, or raises IndexError or
+    """Reads a TxnRequest field by field: 1 compare, 2 success, 3 failure, all repeated. Returns None, or raises IndexError or
     DecodeError, if it contains more than conditions, puts and ranges."""
     plan = TxnPlan([], [], [])
     at, end = 0, len(data)

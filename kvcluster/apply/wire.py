@@ -41,7 +41,7 @@ def encode_response(tag: bytes, header: bytes, body: bytes) -> bytes:
     return b"".join((b"\x1a", encode_varint(1 + len(length) + size), tag, length, header, body))
 
 
-_PUT_ANSWERS: Final = [b"\x1a%c\x12%c\x0a%c\x18" % (size + 5, size + 3, size + 1) for size in range(11)]
+_PUT_RESPONSES: Final = [b"\x1a%c\x12%c\x0a%c\x18" % (size + 5, size + 3, size + 1) for size in range(11)]
 """The bytes before the revision in a TxnResponse whose only response is that of a put, by the size of the encoded revision."""
 
 
@@ -50,7 +50,7 @@ def put_txn_body(succeeded: bool, revision: int, put: bytes) -> bytes:
     if put:
         return txn_body(succeeded, (encode_response(b"\x12", revision_header(revision), put),))
     number = encode_varint(revision)
-    response = _PUT_ANSWERS[len(number)] + number
+    response = _PUT_RESPONSES[len(number)] + number
     return b"\x10\x01" + response if succeeded else response
 
 

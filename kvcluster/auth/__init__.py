@@ -1,8 +1,8 @@
-"""Authentication data and permission checks: users, roles and permissions on key ranges, with etcd's rules. Pure.
+"""etcd's RBAC without I/O: users, roles and permissions on key ranges. Upstream: server/auth.
 
 store     users, roles, permissions and tokens, and the checks
 ranges    the set of keys that several permissions cover together
 """
 
 from kvcluster.auth.ranges import KeyRanges
-from kvcluster.auth.store import NOBODY, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthStore, Identity, Permission
+from kvcluster.auth.store import NOBODY, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthInfo, AuthStore, KeyPermission

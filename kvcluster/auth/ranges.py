@@ -1,4 +1,4 @@
-"""The set of keys that several permissions cover: merged intervals, so that one look-up answers for a range.
+"""The keys that several permissions cover, as merged intervals, so that one lookup checks a whole range.
 
 The requested range must be covered entirely; several permissions may cover it together (etcd: auth/range_perm_cache.go).
 """

@@ -1,7 +1,8 @@
-"""Users, roles, permissions and tokens: replicated state, changed only by applied log entries.
+"""The auth store: replicated users, roles, permissions and tokens. Upstream: server/auth/store.go.
 
     disabled ──enable (user root holds role root)──▶ enabled ──disable──▶ disabled      no checks while disabled
 
+Only applied log entries change it.
 Each change increments `revision`, which starts at 1. A request carries the revision at which its token was issued. If that is
 older than the store's, the request is rejected ("revision of auth store is old") and the client asks for a new token: a check
 against old permissions never allows a request under new ones.
@@ -43,18 +44,18 @@ ROOT: Final = "root"
 READ: Final = 0
 WRITE: Final = 1
 READWRITE: Final = 2
-"""Permission.Type"""
+"""authpb.Permission.Type"""
 
 
-class Identity(NamedTuple):
+class AuthInfo(NamedTuple):
     """The user of a request. revision: the auth revision of the token; 0 without a user."""
 
     user: str
     revision: int
 
 
-NOBODY: Final = Identity("", 0)
-SYSTEM: Final = Identity(ROOT, 1 << 62)
+NOBODY: Final = AuthInfo("", 0)
+SYSTEM: Final = AuthInfo(ROOT, 1 << 62)
 """The server itself: revokes expired leases, compacts, and acts for clients embedded in the same process."""
 
 
@@ -77,7 +78,7 @@ class User:
         return f"User({self.name!r}, roles={self.roles})"
 
 
-class Permission(NamedTuple):
+class KeyPermission(NamedTuple):
     """type: READ, WRITE or READWRITE. range_end: empty for one key, b"\\0" for every key from `key` on."""
 
     type: int
@@ -90,7 +91,7 @@ _Role = dict[tuple[bytes, bytes], int]
 
 
 class AuthStore:
-    """See the module. A method that raises (etcd's errors) has changed nothing."""
+    """The users, roles and tokens of a cluster. A method that raises one of etcd's errors has changed nothing."""
 
     __slots__ = ("is_enabled", "revision", "tokens", "on_enabled", "_users", "_roles", "_reads", "_writes")
 
@@ -123,8 +124,8 @@ class AuthStore:
         if ROOT not in root.roles:
             raise RootRoleNotExistError
         self.is_enabled = True
-        for tell in self.on_enabled:
-            tell()
+        for callback in self.on_enabled:
+            callback()
 
     def disable(self) -> None:
         """Also deletes all tokens."""
@@ -164,7 +165,7 @@ class AuthStore:
         self.user(name)
         del self._users[name]
         self._changed()
-        self._end_tokens(name)
+        self._invalidate_tokens(name)
 
     def change_password(self, name: str, password_hash: bytes) -> None:
         """Also deletes the user's tokens. Raises UserNotFoundError."""
@@ -172,7 +173,7 @@ class AuthStore:
         user.password_hash = b"" if user.no_password else password_hash
         self._changed()
         user.since = self.revision
-        self._end_tokens(name)
+        self._invalidate_tokens(name)
 
     def grant_role(self, name: str, role: str) -> None:
         """Does nothing if the user has the role. Raises UserNotFoundError, RoleNotFoundError."""
@@ -194,18 +195,18 @@ class AuthStore:
         user.roles.remove(role)
         self._changed()
 
-    def _end_tokens(self, name: str) -> None:
+    def _invalidate_tokens(self, name: str) -> None:
         for token in [token for token, user in self.tokens.items() if user == name]:
             del self.tokens[token]
 
     # ---- roles ----
 
-    def permissions(self, role: str) -> list[Permission]:
+    def permissions(self, role: str) -> list[KeyPermission]:
         """Sorted by key. Role root has one permission, on all keys. Raises RoleNotFoundError."""
         granted = self._role(role)
         if role == ROOT:
-            return [Permission(READWRITE, b"", END_OF_KEYS)]
-        return [Permission(type, key, end) for (key, end), type in granted.items()]
+            return [KeyPermission(READWRITE, b"", END_OF_KEYS)]
+        return [KeyPermission(type, key, end) for (key, end), type in granted.items()]
 
     def _role(self, name: str) -> _Role:
         role = self._roles.get(name)
@@ -236,7 +237,7 @@ class AuthStore:
                 user.roles.remove(name)
         self._changed()
 
-    def grant_permission(self, role: str, permission: Permission) -> None:
+    def grant_permission(self, role: str, permission: KeyPermission) -> None:
         """Replaces the type if the role already has a permission on exactly this range. Raises RoleNotFoundError."""
         granted = self._role(role)
         granted[permission.key, permission.range_end] = permission.type
@@ -268,27 +269,27 @@ class AuthStore:
         self.password_hash(name)
         self.tokens[token] = name
 
-    def is_current(self, who: Identity) -> bool:
+    def is_current(self, who: AuthInfo) -> bool:
         """Whether the user exists and has the same password as when the token of `who` was issued."""
         user = self._users.get(who.user)
         return user is not None and who.revision >= user.since
 
     # ---- authorization ----
 
-    def check_range(self, who: Identity, key: bytes, range_end: bytes = b"") -> None:
+    def check_range(self, who: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
         """Allows reading the range, or raises UserEmptyError, AuthOldRevisionError, PermissionDeniedError."""
         self._check(who, key, range_end, READ, self._reads)
 
-    def check_put(self, who: Identity, key: bytes, range_end: bytes = b"") -> None:
+    def check_put(self, who: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
         """Allows writing and deleting in the range, or raises like check_range."""
         self._check(who, key, range_end, WRITE, self._writes)
 
-    def check_authenticated(self, who: Identity) -> None:
+    def check_authenticated(self, who: AuthInfo) -> None:
         """Raises UserEmptyError if there is no user."""
         if self.is_enabled and not who.user:
             raise UserEmptyError
 
-    def check_admin(self, who: Identity) -> None:
+    def check_admin(self, who: AuthInfo) -> None:
         """Raises UserEmptyError, PermissionDeniedError, AuthOldRevisionError if the user's password has changed since."""
         if not self.is_enabled:
             return
@@ -306,7 +307,7 @@ class AuthStore:
     def _is_root(self, name: str) -> bool:
         return self.has_role(name, ROOT)
 
-    def _check(self, who: Identity, key: bytes, range_end: bytes, type: int, cache: dict[str, KeyRanges]) -> None:
+    def _check(self, who: AuthInfo, key: bytes, range_end: bytes, type: int, cache: dict[str, KeyRanges]) -> None:
         if not self.is_enabled:
             return
         if not who.revision:
@@ -368,5 +369,5 @@ class AuthStore:
         if not self.is_enabled:
             self.tokens.clear()
         elif not was_enabled:
-            for tell in self.on_enabled:
-                tell()
+            for callback in self.on_enabled:
+                callback()

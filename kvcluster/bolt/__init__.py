@@ -1,4 +1,4 @@
-"""Writes and reads bbolt files, etcd's storage format: our snapshots can be used by etcd's tools, and etcd's by us."""
+"""Reads and writes bbolt files, so that snapshots are interchangeable with etcd's. Upstream: go.etcd.io/bbolt."""
 
 from kvcluster.bolt.reader import BoltError, BoltReader
 from kvcluster.bolt.writer import BoltWriter

@@ -36,10 +36,10 @@ class BoltError(ValueError):
 
 
 class BoltReader:
-    """See the module."""
+    """Reads the top-level buckets of a bbolt file in memory."""
 
     def __init__(self, data: bytes) -> None:
-        """data: the whole file. Raises BoltError."""
+        """Parses the whole file. Raises BoltError."""
         self._data = data
         metas = [meta for at in (0, *PAGE_SIZES) if (meta := self._find_meta(at)) is not None]
         if not metas:
@@ -83,7 +83,7 @@ class BoltReader:
 
     def _walk(self, page: memoryview, seen: dict[int, None], depth: int = 0) -> Iterator[tuple[int, bytes, bytes]]:
         """(flags, key, value) of all leaf elements below a page. seen: numbers of the pages so far, because damaged ones may form
-        a circle."""
+        a cycle."""
         _, flags, count, _ = PAGE_HEAD.unpack_from(page)
         if flags & LEAF:
             for number in range(count):

@@ -3,7 +3,7 @@
     page 0, 1   meta: the root page, the number of pages, and a checksum (FNV-1a)
     page 2 …    the leaf pages of a bucket, then its branch pages, level by level; then the next bucket; last the root bucket
 
-A page has PAGE_BYTES; a larger item overflows into the pages after it. There is no list of free pages, because none is free;
+A page has PAGE_BYTES; a larger item overflows into the pages after it. There is no freelist, because no page is free;
 bbolt rebuilds the list if it is missing. Numbers are little endian.
 """
 
@@ -54,8 +54,12 @@ class BoltWriter:
         return self._next_page * PAGE_BYTES
 
     def write(self, name: bytes, items: Iterable[Item | None]) -> Generator[None, None, None]:
-        """items: sorted by key, without duplicates; None where the producer wants a pause. Yields after each item, so that the
-        caller can do the work in steps."""
+        """Writes a bucket. Yields after each item, so that the caller can work incrementally.
+
+        Args:
+            name: The name of the bucket.
+            items: Sorted by key, without duplicates. None makes this generator yield without writing.
+        """
         root = yield from self._write_tree(None if item is None else (0, *item) for item in items)
         self._buckets.append((name, BUCKET_HEAD.pack(root, 0)))
 

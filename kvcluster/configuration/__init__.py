@@ -1,6 +1,6 @@
-"""What users can set. Each module can be used on its own.
+"""Configuration and command-line flags. Each module can be used on its own.
 
 settings   flags, declared as fields of a configuration
-config     the configuration of the store
-arguments  the arguments of functions: their names and types, for editors and for errors
+config     the configuration of a store server
+arguments  function signatures, for editors and for error messages
 """

@@ -1,4 +1,4 @@
-"""What a function can be called with: its arguments with their types, and errors that name the right one.
+"""Signature helpers: forwards a constructor's arguments, and suggests the right name for a misspelt one.
 
     class LocalCluster(SyncFacade[AsyncLocalCluster]):
         @with_arguments_of(AsyncLocalCluster)
@@ -59,8 +59,8 @@ def check_call(
 ) -> None:
     """Raises a TypeError that says what is wrong with the arguments of a call; does nothing if they fit.
 
-    For calls that have failed with a TypeError, whose text often names an inner function. title: of the function; by default its
-    name.
+    For calls that have failed with a TypeError, whose message often names an inner function.
+    `title` replaces the function's name in the new message.
     """
     try:
         known = list_arguments(function)

@@ -1,7 +1,7 @@
-"""Configuration of a server: etcd's flags as fields, validated before anything starts. To add a flag, add a field.
+"""The configuration of a store server: etcd's flags as validated fields. Upstream: server/embed/config.go.
 
-An etcd flag that this server cannot honour is rejected with an error. A flag is ignored only if clients cannot notice it
-(cli/flags.py lists both kinds).
+To add a flag, add a field. An etcd flag that this server cannot honour is rejected with an error. A flag is ignored
+only if clients cannot notice it (cli/flags.py lists both kinds).
 """
 
 from dataclasses import dataclass
@@ -76,18 +76,18 @@ class TlsFiles(NamedTuple):
 
     cert_file: str = ""
     key_file: str = ""
-    # The authorities that certificates of clients are checked with.
+    # The CA bundle that verifies client certificates.
     trusted_ca_file: str = ""
-    # Whether clients need a certificate.
+    # Whether clients need a certificate (mTLS).
     client_cert_auth: bool = False
-    # Revoked certificates.
+    # The certificate revocation list.
     crl_file: str = ""
     # etcd's --auto-tls: the server creates a certificate for itself.
     is_auto: bool = False
-    # Of TLS_VERSIONS. Empty: TLS 1.2 or newer.
+    # One of TLS_VERSIONS. Empty: TLS 1.2 or newer.
     min_version: str = ""
     max_version: str = ""
-    # Of the flags' names, for error messages: "" or "peer-".
+    # The prefix of the flags' names, for error messages: "" or "peer-".
     prefix: str = ""
     cipher_suites: tuple[str, ...] = ()
     # For connections that this server opens. Default: cert_file and key_file.
@@ -120,10 +120,10 @@ class ServerConfig:
 
     name: Annotated[str, Flag("Name of this member, as in --initial-cluster.")] = "default"
     data_dir: Annotated[
-        str, Flag("Directory for the data, which then outlives the member. Default: the data is only in memory.")
+        str, Flag("Data directory, for the WAL and snapshots. Default: the data is only in memory.")
     ] = ""
     unsafe_no_fsync: Annotated[
-        bool, Flag("Do not wait for the disk: faster, but a crash of the system may lose the data in --data-dir.")
+        bool, Flag("Skip fsync: faster, but a system crash may lose the data in --data-dir.")
     ] = False
     listen_client_urls: Annotated[
         tuple[str, ...],
@@ -141,24 +141,22 @@ class ServerConfig:
     initial_cluster: Annotated[
         str, Flag("All members: NAME=PEER_URL, separated by commas. Default: only this member.")
     ] = ""
-    initial_cluster_token: Annotated[str, Flag("Name of the cluster. Members with another are rejected.")] = (
+    initial_cluster_token: Annotated[str, Flag("Cluster token. Members with another token are rejected.")] = (
         "etcd-cluster"
     )
     initial_cluster_state: Annotated[str, Flag("new, or existing to join a cluster that has added this member.")] = (
         "new"
     )
     force_new_cluster: Annotated[
-        bool, Flag("Remove all other members: for a cluster that has lost its quorum for good.")
+        bool, Flag("Remove all other members: for a cluster that has lost its quorum permanently.")
     ] = False
-    strict_reconfig_check: Annotated[
-        bool, Flag("Reject changes of members that leave no quorum of connected ones.")
-    ] = True
-    max_learners: Annotated[int, Flag("Most learners at a time.")] = 1
+    strict_reconfig_check: Annotated[bool, Flag("Reject membership changes that would cause quorum loss.")] = True
+    max_learners: Annotated[int, Flag("Maximum number of learners.")] = 1
     heartbeat_interval: Annotated[int, Flag("Milliseconds between heartbeats of the leader.")] = 100
     election_timeout: Annotated[int, Flag("Milliseconds without a heartbeat before an election starts.")] = 1000
     snapshot_count: Annotated[int, Flag("Number of writes between snapshots of the log.")] = 10_000
     max_request_bytes: Annotated[int, Flag("Largest request that is accepted, in bytes.")] = 1536 * 1024
-    max_txn_ops: Annotated[int, Flag("Most operations in one transaction.")] = 128
+    max_txn_ops: Annotated[int, Flag("Maximum number of operations in one transaction.")] = 128
     quota_backend_bytes: Annotated[
         int, Flag("Size of the store in bytes at which writes are rejected; 0 means 2 GiB, negative no limit.")
     ] = 0
@@ -171,38 +169,36 @@ class ServerConfig:
         ),
     ] = 600.0
     auth_token: Annotated[
-        str, Flag("Kind of login tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m.")
+        str, Flag("Type of auth tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m.")
     ] = "simple"
     auth_token_ttl_s: Annotated[int, Flag("Seconds until an unused simple token expires.", name="auth-token-ttl")] = 300
-    bcrypt_cost: Annotated[int, Flag("Cost of hashing passwords, from 4 to 31. One more doubles the time.")] = 10
+    bcrypt_cost: Annotated[int, Flag("bcrypt cost of password hashes, from 4 to 31. One more doubles the time.")] = 10
     client_tls: TlsFiles = TlsFiles()
     peer_tls: TlsFiles = TlsFiles(prefix="peer-")
     peer_secret_file: Annotated[
         str, Flag("A file of at least 32 random bytes, mode 0600; members without the same bytes are rejected.")
     ] = ""
     listen_metrics_urls: Annotated[
-        tuple[str, ...], Flag("Further URLs, which serve only health checks and metrics.", LIST)
+        tuple[str, ...], Flag("Additional URLs that serve only health checks and metrics.", LIST)
     ] = ()
     listen_client_http_urls: Annotated[
-        tuple[str, ...], Flag("Further URLs for clients, which serve only HTTP/1.1.", LIST)
+        tuple[str, ...], Flag("Additional client URLs that serve only HTTP/1.1.", LIST)
     ] = ()
     cors: Annotated[
         tuple[str, ...],
-        Flag(
-            "Origins whose web pages may use the HTTP API, with commas. Empty: none (etcd: all, which is * here).", LIST
-        ),
+        Flag("Comma-separated origins allowed by CORS. Empty: none (etcd: all, which is * here).", LIST),
     ] = ()
     host_whitelist: Annotated[
         tuple[str, ...],
         Flag(
-            "Names that plaintext HTTP requests may have in Host, with commas; * = any. Empty: names of this machine for "
+            "Comma-separated Host headers allowed in plaintext HTTP requests; * = any. Empty: local host names for "
             "connections to 127.0.0.1 and ::1, any name for others.",
             LIST,
         ),
     ] = ()
     enable_grpc_gateway: Annotated[bool, Flag("Also serve the API as JSON over HTTP.")] = True
     max_concurrent_streams: Annotated[
-        int, Flag("Most calls at a time on one connection; 0 means the default limit.")
+        int, Flag("Maximum number of concurrent streams per connection; 0 means the default limit.")
     ] = 0
     transport: Annotated[str, Flag("Implementation of gRPC: native or grpcio.")] = "native"
     log_level: Annotated[str, Flag("Least severe messages to log: debug, info, warn, error, panic or fatal.")] = "info"

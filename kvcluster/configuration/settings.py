@@ -1,4 +1,4 @@
-"""Flags that are declared as fields of a configuration: the type, the default and the help text of each in one place.
+"""Command-line flags declared as configuration fields, with the type, default and help text in one place.
 
     class ServerConfig(NamedTuple):
         max_events: Annotated[int, Flag("Most events that are kept.")] = 50_000
@@ -24,12 +24,12 @@ T = TypeVar("T")
 
 
 class Form(NamedTuple):
-    """How a value is written in a flag."""
+    """The parser and the formatter of a flag's value."""
 
     parse: Callable[[str, str], Any]
-    """Returns the value for a flag's name and text. Raises ConfigError, which names the flag."""
+    """Returns the value for a flag's name and argument. Raises ConfigError, which names the flag."""
     write: Callable[[Any], str]
-    """Returns a text that `parse` reads as this value."""
+    """Returns a string that `parse` reads as this value."""
 
 
 class Flag(NamedTuple):
@@ -37,13 +37,13 @@ class Flag(NamedTuple):
 
     help: str
     form: Form | None = None
-    """For a value that is no text, number or switch. A tuple without a form is a flag that can be repeated."""
+    """For a value that is not a string, number or boolean. A tuple without a form is a repeatable flag."""
     name: str = ""
-    """Without the first dashes. "": as the field, such as max-events for max_events."""
+    """The name without leading dashes. The default is derived from the field: max-events for max_events."""
     min: int | None = None
     max: int | None = None
     metavar: str | None = None
-    """What --help shows in place of the value. None: its type."""
+    """The placeholder of the value in --help. The default is its type."""
     alias: str = ""
     """A second spelling of the name, for a flag with a value."""
 
@@ -57,11 +57,11 @@ class Setting(NamedTuple):
 
     @property
     def default_text(self) -> Any:
-        """The default as a parser would return it: a text if the flag has a form."""
+        """The default as a parser would return it: a string if the flag has a form."""
         return self.default if self.flag.form is None else self.flag.form.write(self.default)
 
     def parse(self, given: Any) -> Any:
-        """The field's value. given: what a parser has returned. Raises ConfigError."""
+        """Converts what the argument parser has returned to the field's value. Raises ConfigError."""
         name = self.flag.name
         form = self.flag.form
         least = self.flag.min
@@ -73,7 +73,7 @@ class Setting(NamedTuple):
         return int(value) if self.kind is int else value
 
     def arguments(self, value: Any) -> list[str]:
-        """The flag with this value."""
+        """Returns the command-line arguments that set this flag to a value."""
         name, form = self.flag.name, self.flag.form
         if isinstance(value, bool):
             return [f"--{name}" if value else f"--no-{name}"]
@@ -134,7 +134,7 @@ def show_changes(config: Any) -> str:
 
 
 def split_list(text: str) -> tuple[str, ...]:
-    """The parts of a comma-separated list, without spaces and empty parts."""
+    """Splits a comma-separated list, and drops spaces and empty items."""
     return tuple(part.strip() for part in text.split(",") if part.strip())
 
 
@@ -161,6 +161,6 @@ def write_duration(seconds: float) -> str:
 
 
 LIST = Form(lambda _, text: split_list(text), ",".join)
-"""Texts, separated by commas."""
+"""A comma-separated list of strings."""
 DURATION = Form(parse_duration, write_duration)
 """Seconds, written like 1h30m."""

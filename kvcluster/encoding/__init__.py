@@ -1,5 +1,5 @@
-"""Numbers and values as bytes. Each module can be used on its own.
+"""Binary encodings. Each module can be used on its own.
 
-varints  the numbers of protobuf
-packed   values that are kept compressed
+varints  protobuf varints
+packed   in-memory compression of values
 """

@@ -1,4 +1,4 @@
-"""Compresses values that are rarely read, some at a time.
+"""In-memory compression of rarely read values, in groups.
 
 Versions of one object, and objects of one kind, are similar: together they need a tenth of their memory, and 7 µs each. One alone
 would need more than a third, and 30 µs. Reading one decompresses its group, in 50 µs, or 150 µs if they are large; the last
@@ -17,13 +17,13 @@ from zlib import compress, crc32, decompress
 
 GROUP: Final = 16
 GROUP_BYTES: Final = 64 * 1024
-"""Number of values that are compressed together, and their size from which on fewer are enough."""
+"""A group is compressed when it has this many values, or this total size."""
 MIN_BYTES: Final = 512
 """Smaller values are not worth it."""
 MAX_BYTES: Final = 16 * 1024
 """Larger ones would take too long, and deflate compares a value only with the 32 kB before it."""
-PAUSE: Final = 1600
-"""After values that cannot be compressed, so many others stay as they are."""
+SKIPPED_VALUES: Final = 1600
+"""After an incompressible group, this many values are skipped."""
 OPEN_GROUPS: Final = 32
 
 _open = lru_cache(OPEN_GROUPS)(decompress)
@@ -68,11 +68,13 @@ AnyRecord = TypeVar("AnyRecord", bound=Record)
 class Packer(Generic[AnyRecord]):
     """Compresses the values of records, which should be similar.
 
-    plain_bytes: how many bytes of the newest values stay as they are. Their records have to allow weak references, so that unused
-    ones are freed at once. 0: every value is compressed. share: gets each record, and what replaces its value.
+    Args:
+        plain_bytes: How many bytes of the newest values stay uncompressed; 0 compresses every value. Otherwise the
+            records must allow weak references, so that unused ones are freed at once.
+        share: Called with each record and its compressed value.
     """
 
-    __slots__ = ("_plain_bytes", "_share", "_plain", "_size_bytes", "_old", "_old_bytes", "_pause")
+    __slots__ = ("_plain_bytes", "_share", "_plain", "_size_bytes", "_old", "_old_bytes", "_skip")
 
     def __init__(self, plain_bytes: int = 0, share: Callable[[AnyRecord, Packed], object] | None = None) -> None:
         self._plain_bytes = plain_bytes
@@ -81,10 +83,10 @@ class Packer(Generic[AnyRecord]):
         self._size_bytes = 0
         self._old: list[AnyRecord] = []
         self._old_bytes = 0
-        self._pause = 0
+        self._skip = 0
 
     def forget(self) -> None:
-        """Leaves the records as they are, which nobody needs any more."""
+        """Drops the pending records without compressing them, when they are no longer needed."""
         self._plain.clear()
         self._old.clear()
         self._size_bytes = self._old_bytes = 0
@@ -105,8 +107,8 @@ class Packer(Generic[AnyRecord]):
 
     def _collect(self, record: AnyRecord) -> None:
         """Compresses the value as soon as there are enough others."""
-        if self._pause:
-            self._pause -= 1
+        if self._skip:
+            self._skip -= 1
         elif MIN_BYTES <= record.size_bytes <= MAX_BYTES and not record.is_packed:
             self._old.append(record)
             self._old_bytes += record.size_bytes
@@ -121,7 +123,7 @@ class Packer(Generic[AnyRecord]):
         begins = list(accumulate(map(len, values), initial=0))
         group = compress(b"".join(values), 1)
         if 2 * len(group) > begins[-1]:
-            self._pause = PAUSE
+            self._skip = SKIPPED_VALUES
             return
         for record, value, begin in zip(records, values, begins, strict=False):
             packed = Packed(value, group, begin)

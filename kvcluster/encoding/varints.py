@@ -1,4 +1,4 @@
-"""Varints, the numbers of protobuf: seven bits in each byte, the lowest first; all bytes but the last have the high bit."""
+"""Protobuf varints: seven bits per byte, the lowest first; all bytes but the last have the high bit set."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@
     lessor.promote(extend_ticks=10)          # this member leads: from now on leases expire
     lessor.tick(); lessor.renew(7); lessor.expired(500)
 
-Read lessor.py first. The rules are etcd's (server/lease).
+Read lessor.py first. Upstream: server/lease.
 """
 
 from kvcluster.lease.lessor import MAX_TTL_S, RETRY_S, Lease, Lessor

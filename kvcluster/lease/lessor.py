@@ -1,4 +1,4 @@
-"""The table of leases, with their keys and expiry times.
+"""The lessor: all leases, with their keys and expiry times. Upstream: server/lease/lessor.go.
 
 It counts logical time, deletes no keys and proposes nothing. `expired` only LISTS the leases that have expired; the leader
 proposes their revocation, and the keys are deleted when it is applied, on every member at the same point of the log.
@@ -63,11 +63,13 @@ class Lease:
 
 
 class Lessor:
-    """See the module.
+    """Grants, renews and revokes leases, and lists those that have expired.
 
-    ticks_per_second: the unit of logical time. min_ttl_s: minimum TTL; shorter ones are raised to it (etcd: 1.5 election
-    timeouts, rounded up: 2 s by default). slack_ticks: how much longer than its TTL a lease lasts, so that it does not end early
-    if it began within a tick.
+    Args:
+        ticks_per_second: The unit of logical time.
+        min_ttl_s: Shorter TTLs are raised to this one (etcd: 1.5 election timeouts, rounded up; 2 s by default).
+        slack_ticks: How much longer than its TTL a lease lasts, so that it does not expire early if it began within a
+            tick.
     """
 
     __slots__ = (
@@ -118,7 +120,7 @@ class Lessor:
         return lease.ttl_s
 
     def revoke(self, id: int) -> list[bytes]:
-        """Ends a lease. Returns its keys, sorted; the caller deletes them. Raises LeaseNotFoundError."""
+        """Revokes a lease. Returns its keys, sorted; the caller deletes them. Raises LeaseNotFoundError."""
         lease = self.get(id)
         keys = lease.keys
         for key in keys:
@@ -271,7 +273,7 @@ class Lessor:
         else:
             self.demote()
 
-    # -- inside -----------------------------------------------------------------------------------------------------
+    # -- helpers ----------------------------------------------------------------------------------------------------
 
     def _expiry_of(self, lease: Lease) -> int:
         """The tick at which the lease expires if its TTL starts now."""

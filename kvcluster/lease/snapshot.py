@@ -1,4 +1,4 @@
-"""Encodes leases as bytes and decodes them again.
+"""The snapshot format of leases.
 
 Layout, little endian (version 1):
 
@@ -49,7 +49,7 @@ def decode_snapshot(snapshot: bytes) -> list[LeaseRecord]:
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a lease snapshot: it begins with {magic!r}, not {_MAGIC!r}")
     if version != _VERSION:
-        raise CorruptSnapshotError(f"lease snapshot of version {version}; this program reads version {_VERSION}")
+        raise CorruptSnapshotError(f"lease snapshot of version {version}; this release reads version {_VERSION}")
     body = bytes(snapshot[_HEADER.size :])
     if len(body) != length or crc32(body) != checksum:
         raise CorruptSnapshotError("corrupt lease snapshot: the length or the checksum does not match")

@@ -1,6 +1,7 @@
-"""One member of the cluster: consensus, replicated state, leases and watchers in one synchronous object without I/O.
+"""One cluster member: Raft, replicated state, leases and watchers in one synchronous object without I/O.
 
-Read member.py first: it tells how to drive a member. Other packages use `apply` and `raft` only through this one.
+Read member.py first: it explains how to drive a member. Other packages use `apply` and `raft` only through this one.
+Upstream: server/etcdserver.
 """
 
 from kvcluster.apply import (
@@ -38,8 +39,8 @@ from kvcluster.member.config import MemberConfig, MemberRecord, member_id
 from kvcluster.member.force_new_cluster import remove_other_members
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
-    LeaseAnswer,
     LeaseRequest,
+    LeaseResponse,
     PeerMessage,
     decode_peer_message,
     encode_peer_message,

@@ -1,4 +1,4 @@
-"""Writes the whole state in etcd's storage format (a bbolt file with etcd's buckets), for etcd's own tools.
+"""Snapshot save: writes the whole state as a bbolt file with etcd's buckets, which etcd's tools can read.
 
     key            revision (main _ sub, "t" after a tombstone's) → mvccpb.KeyValue
     lease          id → leasepb.Lease          alarm    AlarmMember → nothing
@@ -146,10 +146,10 @@ def _lease(id: int, ttl_s: int) -> tuple[bytes, bytes]:
 
 def _members(state: State) -> Items:
     found: Items = []
-    for id, seat in state.membership.seats.items():
+    for id, member in state.membership.members.items():
         name, client_urls = state.attributes.get(id, ("", ()))
-        fields: dict[str, object] = {"id": id, "peerURLs": list(seat.peer_urls), "name": name}
-        if seat.is_learner:
+        fields: dict[str, object] = {"id": id, "peerURLs": list(member.peer_urls), "name": name}
+        if member.is_learner:
             fields["isLearner"] = True
         if client_urls:
             fields["clientURLs"] = list(client_urls)

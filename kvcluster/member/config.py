@@ -52,7 +52,7 @@ class MemberConfig:
     heartbeat_ticks: int = 1
     # etcd's request timeout: 5 s + 2 election timeouts. Requests that are not applied by then fail with it.
     request_timeout_ticks: int = 70
-    # A read index or lease request to the leader is repeated after this time without an answer (etcd: 500 ms).
+    # A ReadIndex or lease request to the leader is retried after this time without a response (etcd: 500 ms).
     read_retry_ticks: int = 5
     # etcd's --max-request-bytes; larger requests are rejected.
     max_request_bytes: int = 1536 * 1024

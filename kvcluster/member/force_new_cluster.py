@@ -1,17 +1,17 @@
-"""Makes one member of a lost cluster the only member, with all its data (etcd: --force-new-cluster)."""
+"""Disaster recovery with --force-new-cluster: makes one member the only member, with all its data."""
 
 from __future__ import annotations
 
 import sys
 
-from kvcluster.apply import Applier, MembershipChange, Seat, State, encode_change, ops
+from kvcluster.apply import Applier, MembershipChange, RaftAttributes, State, encode_change, ops
 from kvcluster.lease import Lessor
 from kvcluster.member.config import MemberConfig
 from kvcluster.member.proposals import HEAD_BYTES
 from kvcluster.member.snapshot import load_state
 from kvcluster.mvcc import Store
 from kvcluster.raft import Entry, EntryType, LogStorage, chunks_of
-from kvcluster.watch import Hub
+from kvcluster.watch import WatchHub
 
 
 def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
@@ -23,9 +23,9 @@ def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
     if not storage.last_index():
         return
     membership = _replay(config, storage).membership
-    seat = membership.seats.get(config.id, Seat(config.record.peer_urls))
-    removed = {id: None for id in (*membership.removed, *membership.seats) if id != config.id}
-    change = MembershipChange(membership.version, {config.id: seat._replace(is_learner=False)}, removed)
+    member = membership.members.get(config.id, RaftAttributes(config.record.peer_urls))
+    removed = {id: None for id in (*membership.removed, *membership.members) if id != config.id}
+    change = MembershipChange(membership.version, {config.id: member._replace(is_learner=False)}, removed)
     hard_state, _ = storage.initial_state()
     index = storage.last_index() + 1
     data = bytes([ops.MEMBERSHIP]).ljust(HEAD_BYTES, b"\0") + encode_change(change)
@@ -36,12 +36,12 @@ def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
 def _replay(config: MemberConfig, storage: LogStorage) -> State:
     """The state at the end of the log."""
     store = Store()
-    state = State(store, Lessor(), Hub(store))
+    state = State(store, Lessor(), WatchHub(store))
     snapshot = storage.snapshot()
     if snapshot.index:
         load_state(state, chunks_of(snapshot.data))
     elif not config.joins_cluster_id:
-        state.membership.seats = {record.id: Seat(record.peer_urls) for record in config.members}
+        state.membership.members = {record.id: RaftAttributes(record.peer_urls) for record in config.members}
     applier = Applier(state)
     for entry in storage.entries(snapshot.index + 1, storage.last_index() + 1, sys.maxsize):
         if entry.data:

@@ -1,17 +1,17 @@
-"""Requests that only the leader can answer: lease renewals, times to live, and whether a learner has caught up.
+"""Requests that only the leader can serve: lease keep-alive, lease TTL, and whether a learner has caught up.
 
-Other members send them to the leader. A request waits while no leader is known, and is repeated when the leader changes and from
-time to time, because messages may be lost; repeating does no harm. In the end it is answered with a timeout.
+Other members forward them to the leader. A request waits while no leader is known. It is idempotent, and is retried
+periodically and when the leader changes, because messages may be lost. In the end it times out.
 
-Followers may apply an entry before their leader does, and a leader may have been replaced without knowing it. So that no answer
-is older than what the asking member or its client has seen, the leader waits with it:
+Followers may apply an entry before their leader does, and a leader may have been replaced without knowing it. So that
+no response is older than what the requesting member or its client has seen, the leader waits before it responds:
 
     there is no such lease              for a read barrier: it may just have been granted
     the leader's own client renews one  not at all (etcd: FastLeaseKeepAlive)
     all others                          until everything is applied that was committed when the request arrived
 
-A lease that has expired but is not revoked yet gets no answer to a renewal: the request is repeated until the revocation has been
-applied. So a client never learns that a lease has ended before its keys are deleted.
+The renewal of a lease that has expired but is not revoked yet gets no response: it is retried until the revocation has
+been applied. So a client never learns that a lease has expired before its keys are deleted.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from functools import partial
 from kvcluster.errors import EtcdError, RequestTimeoutError, TooManyRequestsError
 from kvcluster.lease import Lessor
 from kvcluster.member.config import MemberConfig
-from kvcluster.member.peer_messages import IN_SYNC, NOT_LEADER, RENEW, TIME_TO_LIVE, LeaseAnswer, LeaseRequest
+from kvcluster.member.peer_messages import IN_SYNC, NOT_LEADER, RENEW, TIME_TO_LIVE, LeaseRequest, LeaseResponse
 from kvcluster.member.reads import Done
 from kvcluster.raft import NO_MEMBER
 
-Answered = Callable[[LeaseAnswer | EtcdError], object]
+ResponseCallback = Callable[[LeaseResponse | EtcdError], object]
 
 
 class LeaderRequests:
     """The open requests of one member. `outbox`: messages for the next Ready.
 
-    Each request calls its `done` once: with the answer, or with an error, which is TooManyRequestsError if
+    Each request calls its `done` once: with the response, or with an error, which is TooManyRequestsError if
     `max_pending_requests` are open.
     """
 
-    __slots__ = ("outbox", "_config", "_member", "_lessor", "_in_sync", "_answer", "_when_applied", "_read_barrier", "_number",
+    __slots__ = ("outbox", "_config", "_member", "_lessor", "_in_sync", "_respond", "_when_applied", "_read_barrier", "_number",
                  "_open", "_unsent", "_leader", "_now_tick", "_stopped")  # fmt: skip
 
     def __init__(
@@ -44,45 +44,51 @@ class LeaderRequests:
         config: MemberConfig,
         lessor: Lessor,
         in_sync: Callable[[int], bool],
-        answer: Callable[[Answered, LeaseAnswer | EtcdError], object],
+        respond: Callable[[ResponseCallback, LeaseResponse | EtcdError], object],
         when_applied: Callable[[Done], object],
         read_barrier: Callable[[Done], object],
     ) -> None:
-        """in_sync: whether a learner has nearly the whole log; called on the leader only. answer: calls a `done` safely.
-        when_applied, read_barrier: those of the member."""
-        self.outbox: list[LeaseRequest | LeaseAnswer] = []
+        """Creates an empty table of requests.
+
+        Args:
+            in_sync: Returns whether a learner has nearly the whole log. Called on the leader only.
+            respond: Calls a `done` function and handles its exceptions.
+            when_applied: The member's method of that name.
+            read_barrier: The member's method of that name.
+        """
+        self.outbox: list[LeaseRequest | LeaseResponse] = []
         self._config = config
         self._member = config.id
         self._lessor = lessor
         self._in_sync = in_sync
-        self._answer = answer
+        self._respond = respond
         self._when_applied = when_applied
         self._read_barrier = read_barrier
         self._leader = NO_MEMBER
         self._now_tick = 0
         self._stopped: EtcdError | None = None
-        # Each run of a member has its own range of numbers, so that late answers to an earlier run match no request.
+        # Each run of a member has its own range of numbers, so that late responses to an earlier run match no request.
         self._number = (config.incarnation & 0xFFFF_FFFF) << 32
-        self._open: dict[int, tuple[int, int, Answered, int]] = {}  # number → kind, lease, done, deadline
+        self._open: dict[int, tuple[int, int, ResponseCallback, int]] = {}  # number → kind, lease, done, deadline
         self._unsent: dict[int, None] = {}
 
     def __len__(self) -> int:
-        """Number of requests without an answer."""
+        """Number of requests without a response."""
         return len(self._open)
 
-    def renew(self, lease: int, done: Answered) -> None:
-        """Renews a lease. In the answer, ttl_s is 0 if there is no such lease."""
+    def renew(self, lease: int, done: ResponseCallback) -> None:
+        """Renews a lease. In the response, ttl_s is 0 if there is no such lease."""
         self._add(RENEW, lease, done)
 
-    def time_to_live(self, lease: int, done: Answered) -> None:
-        """Asks for a lease's remaining time. In the answer, ttl_s is -1 if there is no such lease."""
+    def time_to_live(self, lease: int, done: ResponseCallback) -> None:
+        """Asks for a lease's remaining time. In the response, ttl_s is -1 if there is no such lease."""
         self._add(TIME_TO_LIVE, lease, done)
 
-    def is_in_sync(self, learner: int, done: Answered) -> None:
-        """Asks whether a learner can be promoted. In the answer, ttl_s is 1 if it can."""
+    def is_in_sync(self, learner: int, done: ResponseCallback) -> None:
+        """Asks whether a learner can be promoted. In the response, ttl_s is 1 if it can."""
         self._add(IN_SYNC, learner - (learner >> 63 << 64), done)
 
-    def _add(self, kind: int, lease: int, done: Answered) -> None:
+    def _add(self, kind: int, lease: int, done: ResponseCallback) -> None:
         if self._stopped is not None:
             done(self._stopped)
         elif len(self._open) >= self._config.max_pending_requests:
@@ -96,7 +102,7 @@ class LeaderRequests:
     # ---- called by the member ----
 
     def put(self, leader: int) -> None:
-        """Answers or sends the requests that are not in flight. leader: NO_MEMBER if there is none."""
+        """Serves or sends the requests that are not in flight. leader: NO_MEMBER if there is none."""
         self._leader = leader
         is_own = leader == self._member
         if not self._unsent or leader == NO_MEMBER or (is_own and not self._lessor.is_primary):
@@ -111,7 +117,7 @@ class LeaderRequests:
                 self.outbox.append(request)
 
     def take(self, request: LeaseRequest) -> None:
-        """Handles a request of any member, on the leader. If there is no answer yet, the asking member repeats it."""
+        """Handles a request of any member, on the leader. If there is no response yet, the requesting member retries."""
         reply = partial(self._reply, request)
         if not self._lessor.is_primary:
             reply(None)
@@ -123,64 +129,64 @@ class LeaderRequests:
             self._when_applied(reply)
 
     def _reply(self, request: LeaseRequest, error: EtcdError | None) -> None:
-        answer = self._look(request) if error is None else None
-        if answer is None:
+        response = self._look(request) if error is None else None
+        if response is None:
             return
         if request.sender == self._member:
-            self.on_answer(answer)
+            self.on_response(response)
         else:
-            self.outbox.append(answer)
+            self.outbox.append(response)
 
-    def on_answer(self, answer: LeaseAnswer) -> None:
-        """Handles an answer of the leader. If that member does not lead any more, the request is sent again."""
-        if answer.number not in self._open:
+    def on_response(self, response: LeaseResponse) -> None:
+        """Handles a response of the leader. If that member does not lead any more, the request is sent again."""
+        if response.number not in self._open:
             return
-        if answer.ttl_s == NOT_LEADER:
-            self._unsent[answer.number] = None
+        if response.ttl_s == NOT_LEADER:
+            self._unsent[response.number] = None
             return
-        self._unsent.pop(answer.number, None)
-        _, _, done, _ = self._open.pop(answer.number)
-        self._answer(done, answer)
+        self._unsent.pop(response.number, None)
+        _, _, done, _ = self._open.pop(response.number)
+        self._respond(done, response)
 
     def ask_again(self) -> None:
         """Sends all open requests again."""
         self._unsent = dict.fromkeys(self._open)
 
     def tick(self, now_tick: int) -> None:
-        """Ends requests whose time is over, and repeats the others from time to time."""
+        """Fails the requests that have timed out, and periodically retries the others."""
         self._now_tick = now_tick
         for number in [number for number, (_, _, _, deadline) in self._open.items() if deadline <= now_tick]:
             _, _, done, _ = self._open.pop(number)
             self._unsent.pop(number, None)
-            self._answer(done, RequestTimeoutError())
+            self._respond(done, RequestTimeoutError())
         if now_tick % self._config.read_retry_ticks == 0:
             self.ask_again()
 
     def stop(self, error: EtcdError) -> None:
-        """Answers all open and all later requests with `error`."""
+        """Fails all open and all later requests with `error`."""
         self._stopped = error
         asked, self._open = self._open, {}
         self._unsent.clear()
         for _, _, done, _ in asked.values():
-            self._answer(done, error)
+            self._respond(done, error)
 
-    def _look(self, request: LeaseRequest) -> LeaseAnswer | None:
-        """Returns None if the request must be repeated. A lease is reported as missing only after its keys have been deleted
+    def _look(self, request: LeaseRequest) -> LeaseResponse | None:
+        """Returns None if the request must be retried. A lease is reported as missing only after its keys have been deleted
         (etcd: Lessor.Renew)."""
         kind = request.type
         lease = request.lease
         lessor = self._lessor
-        answer = partial(LeaseAnswer, request.sender, self._member, request.number)
+        build = partial(LeaseResponse, request.sender, self._member, request.number)
         if not lessor.is_primary:
-            return answer(NOT_LEADER, 0)
+            return build(NOT_LEADER, 0)
         if kind == IN_SYNC:
-            return answer(int(self._in_sync(lease % (1 << 64))), 0)
+            return build(int(self._in_sync(lease % (1 << 64))), 0)
         found = lessor.find(lease)
         if kind == RENEW:
             if found is not None and lessor.is_expired(lease):
                 return None
             ttl_s = lessor.renew(lease) if found is not None else 0
-            return answer(ttl_s, ttl_s)
+            return build(ttl_s, ttl_s)
         if found is None:
-            return answer(-1, 0)
-        return answer(lessor.remaining_s(lease), found.ttl_s, tuple(found.keys))
+            return build(-1, 0)
+        return build(lessor.remaining_s(lease), found.ttl_s, tuple(found.keys))

@@ -1,4 +1,4 @@
-"""What the leader knows about the progress of the others, and how it hands the leadership over (Maintenance.MoveLeader)."""
+"""The leader's view of its followers' progress, and leadership transfer (Maintenance.MoveLeader)."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ Done = Callable[[EtcdError | None], object]
 
 
 class Leadership:
-    """answer: calls a `done` safely."""
+    """The leadership transfers of one member. `respond` calls a `done` function and handles its exceptions."""
 
-    __slots__ = ("_config", "_node", "_membership", "_answer", "waiting", "_now_tick", "_stopped")
+    __slots__ = ("_config", "_node", "_membership", "_respond", "waiting", "_now_tick", "_stopped")
 
     def __init__(
         self,
         config: MemberConfig,
         node: RawNode,
         membership: Membership,
-        answer: Callable[[Done, EtcdError | None], object],
+        respond: Callable[[Done, EtcdError | None], object],
     ) -> None:
         self._config = config
         self._node = node
         self._membership = membership
-        self._answer = answer
+        self._respond = respond
         self.waiting: list[tuple[int, Done, int]] = []
         """Transfers in progress: the new leader, the caller's `done`, and the deadline. Read only."""
         self._now_tick = 0
@@ -71,20 +71,20 @@ class Leadership:
     # ---- called by the member ----
 
     def settle(self, now_tick: int) -> None:
-        """Answers the callers whose member leads now, and those whose deadline has passed."""
+        """Completes the transfers whose target leads now, and fails those whose deadline has passed."""
         self._now_tick = now_tick
         waiting, self.waiting = self.waiting, []
         for target, done, deadline_tick in waiting:
             if self._node.leader == target:
-                self._answer(done, None)
+                self._respond(done, None)
             elif now_tick >= deadline_tick:
-                self._answer(done, LeaderTransferTimeoutError())
+                self._respond(done, LeaderTransferTimeoutError())
             else:
                 self.waiting.append((target, done, deadline_tick))
 
     def stop(self, error: EtcdError) -> None:
-        """Answers all open and all later transfers with `error`."""
+        """Fails all open and all later transfers with `error`."""
         self._stopped = error
         waiting, self.waiting = self.waiting, []
         for _, done, _ in waiting:
-            self._answer(done, error)
+            self._respond(done, error)

@@ -2,7 +2,7 @@
 
     expired ──look, every check_ticks──▶ due ──pop_due──▶ in flight ──revoked──▶ gone
 
-As in etcd, every 500 ms up to 500 expired leases are found, and at most 16 revocations are in flight. When some are answered the
+As in etcd, every 500 ms up to 500 expired leases are found, and at most 16 revocations are in flight. When some complete, the
 next ones follow at once, so all are usually revoked before the next search.
 """
 
@@ -36,7 +36,7 @@ class LeaseRevoker:
         self._due.extend(lessor.expired(self._max_found - len(self._due)))
 
     def pop_due(self, lessor: Lessor) -> list[int]:
-        """The leases whose revocation must be proposed now. Call `revoked` for each when it is answered."""
+        """The leases whose revocation must be proposed now. Call `revoked` for each when it completes."""
         taken: list[int] = []
         while self._due and self._in_flight < self._max_in_flight:
             id = self._due.popleft()
@@ -46,5 +46,5 @@ class LeaseRevoker:
         return taken
 
     def revoked(self, applied: Applied) -> None:
-        """Called when a revocation was answered. If it failed, a later search finds the lease again."""
+        """Called when a revocation has completed. If it failed, a later search finds the lease again."""
         self._in_flight -= 1

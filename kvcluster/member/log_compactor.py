@@ -1,4 +1,4 @@
-"""Limits the size of the raft log in memory, and makes snapshots when the storage wants one. Works in steps.
+"""Raft log compaction: limits the size of the in-memory log, and takes snapshots on demand, incrementally.
 
 Applied entries are dropped continuously, but not those after a snapshot that is being made, or that another member still needs.
 The last `catch_up_entries`, limited to `max_catch_up_bytes`, are always kept for members that lag a little; without other members
@@ -37,7 +37,7 @@ MAX_PRUNE_ENTRIES: Final = 5_000
 _NEVER_TICK: Final = 1 << 62
 
 
-class LogKeeper:
+class LogCompactor:
     """Created by a member, which reports what it has applied. Controls snapshots and compaction of the storage."""
 
     __slots__ = ("applied_index", "log_bytes", "_config", "_storage", "_state", "_spans", "_encoder",

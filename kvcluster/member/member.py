@@ -1,4 +1,4 @@
-"""One member of the cluster, without I/O: raft, the replicated state, leases and the watch hub.
+"""One member of the cluster, without I/O: Raft, the replicated state, leases and watches. Upstream: EtcdServer.
 
 It gets requests, messages and ticks, and returns what to persist and send. It does no I/O and reads no clock: the same inputs in
 the same order give the same outputs. Its driver (server/driver.py, embedded.py, sim/) does this once per turn, after the inputs:
@@ -11,8 +11,8 @@ the same order give the same outputs. Its driver (server/driver.py, embedded.py,
     while member.background(): pass                            # late watchers, compaction; in small steps
 
 Results come through `done` functions, each called exactly once: from `advance` (applied), `tick` (timed out) or `stop`, or at
-once (rejected; on the leader also lease requests). So code that repeats a request in `done` must use a loop, not recursion. It may
-propose, read and subscribe.
+once (rejected; on the leader also lease requests). So code that retries a request in `done` must use a loop, not recursion. It
+may propose, read and subscribe.
 
 A `done` that raises has a bug, which must not affect other requests. `on_bug` gets the exception, and the `done` is called once
 more, with an InternalError, so that its client gets a response. By default `on_bug` raises the exception again, for tests. If
@@ -34,13 +34,13 @@ from kvcluster.apply import (
     Applied,
     Applier,
     MembershipChange,
-    Seat,
+    RaftAttributes,
     State,
     encode_change,
     encode_identity,
     ops,
 )
-from kvcluster.auth import SYSTEM, Identity
+from kvcluster.auth import SYSTEM, AuthInfo
 from kvcluster.errors import (
     CorruptSnapshotError,
     EtcdError,
@@ -58,8 +58,8 @@ from kvcluster.member.header import HeaderCache
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.member.leadership import Leadership
 from kvcluster.member.lease_revoker import LeaseRevoker
-from kvcluster.member.log_compactor import LogKeeper
-from kvcluster.member.peer_messages import LeaseAnswer, LeaseRequest, PeerMessage
+from kvcluster.member.log_compactor import LogCompactor
+from kvcluster.member.peer_messages import LeaseRequest, LeaseResponse, PeerMessage
 from kvcluster.member.proposals import HEAD_BYTES, Done, Proposals, check_proposals
 from kvcluster.member.reads import Done as ReadDone
 from kvcluster.member.reads import Reads
@@ -82,7 +82,7 @@ from kvcluster.raft import (
     StepRejected,
     chunks_of,
 )
-from kvcluster.watch import Hub
+from kvcluster.watch import WatchHub
 
 LEASE_SLACK_TICKS: Final = 2
 """Leases last this much longer than their TTL, so that they never end early: one tick because a lease may begin in the middle of
@@ -97,8 +97,10 @@ def _raise(error: Exception) -> None:
 
 
 class Member:
-    """See the module. storage: the driver persists entries in it; the member itself only makes snapshots and drops old
-    entries."""
+    """One cluster member, driven by requests, messages and ticks.
+
+    The driver persists entries in `storage`; the member itself only takes snapshots and compacts the log.
+    """
 
     def __init__(self, config: MemberConfig, storage: LogStorage) -> None:
         """Continues from the storage. Raises CorruptSnapshotError, ValueError; SnapshotUnavailable if entries are missing at the
@@ -111,12 +113,12 @@ class Member:
         self.lessor = Lessor(
             ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s, slack_ticks=LEASE_SLACK_TICKS
         )
-        self.hub = Hub(self.store)
+        self.hub = WatchHub(self.store)
         self.applier = Applier(State(self.store, self.lessor, self.hub))
         self.auth = self.applier.state.auth
         self.membership = self.applier.state.membership
         if not config.joins_cluster_id:
-            self.membership.seats = {record.id: Seat(record.peer_urls) for record in config.members}
+            self.membership.members = {record.id: RaftAttributes(record.peer_urls) for record in config.members}
         self.on_membership: list[Callable[[], object]] = []
         """Called when members are added, removed or changed."""
         self.chores: list[Callable[[], object]] = []
@@ -135,7 +137,7 @@ class Member:
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self._replay_end = storage.last_index()
         """Last entry from before this start; 0 when it has been applied."""
-        self.log = LogKeeper(config, storage, self.applier.state, snapshot)
+        self.log = LogCompactor(config, storage, self.applier.state, snapshot)
         self._snapshot_receiver = SnapshotReceiver()
         self._node = RawNode(
             Config(
@@ -156,12 +158,12 @@ class Member:
         self.leader = NO_MEMBER
         """The leader's id, 0 if none is known. Read only, like `term`."""
         self.term = 0
-        self.leadership = Leadership(config, self._node, self.membership, self._answer)
+        self.leadership = Leadership(config, self._node, self.membership, self._respond)
         """Hands the leadership over, and knows the progress of the others while this member leads."""
         self.leader_requests = LeaderRequests(
-            config, self.lessor, self.leadership.is_in_sync, self._answer, self._when_applied, self.read_barrier
+            config, self.lessor, self.leadership.is_in_sync, self._respond, self._when_applied, self.read_barrier
         )
-        """Questions that only the leader can answer: it renews leases, and knows which learners can be promoted."""
+        """Requests that only the leader can serve: it renews leases, and knows which learners can be promoted."""
         self._revoker = self._new_revoker()
         self._known_leader = NO_MEMBER
         self._lost_leader = NO_MEMBER
@@ -198,7 +200,7 @@ class Member:
 
     @property
     def pending_count(self) -> int:
-        """Number of requests without an answer."""
+        """Number of requests without a response."""
         return len(self._proposals.waiting) + len(self._reads) + len(self.leader_requests)
 
     @property
@@ -210,16 +212,16 @@ class Member:
         """All members, sorted by id. Names and client URLs are those that the members have published."""
         told = self.applier.state.attributes
         records = []
-        for id, seat in sorted(self.membership.seats.items()):
+        for id, member in sorted(self.membership.members.items()):
             name, client_urls = told.get(id, ("", ()))
-            records.append(MemberRecord(id, name, seat.peer_urls, client_urls, seat.is_learner))
+            records.append(MemberRecord(id, name, member.peer_urls, client_urls, member.is_learner))
         return records
 
     @property
     def is_learner(self) -> bool:
         """Whether this member is a learner, or is not in the membership that it knows."""
-        seat = self.membership.seats.get(self.id)
-        return seat is None or seat.is_learner
+        member = self.membership.members.get(self.id)
+        return member is None or member.is_learner
 
     @property
     def is_removed(self) -> bool:
@@ -232,11 +234,11 @@ class Member:
 
     # ---- requests ----
 
-    def propose(self, op: int, payload: bytes, done: Done, parsed: Any = None, who: Identity | None = None) -> None:
+    def propose(self, op: int, payload: bytes, done: Done, parsed: Any = None, who: AuthInfo | None = None) -> None:
         """Proposes a change. payload: the client's request bytes. parsed: the decoded message, if available. who: the user, if
         authentication is enabled.
 
-        Requests rejected at once (stopped, too large, too many) are also answered through `done`.
+        Requests rejected at once (stopped, too large, too many) also get their result through `done`.
         """
         rejection: EtcdError | None = None
         if self._stopped is not None:
@@ -296,7 +298,7 @@ class Member:
                 return id
 
     def change_members(self, change: MembershipChange, done: Done) -> None:
-        """Proposes a change of members (built by member/membership.py). The error may be MembershipConflictError."""
+        """Proposes a membership change (built by member/membership.py). The error may be MembershipConflictError."""
         if self._stopped is not None:
             done(Applied(self.store.revision, b"", self._stopped))
         else:
@@ -333,9 +335,9 @@ class Member:
         self.lessor.tick(lease_ticks)
         self._reads.retry(self.now_tick)
         for done in self._proposals.expire(self.now_tick):
-            self._answer(done, Applied(self.store.revision, b"", RequestTimeoutError()))
+            self._respond(done, Applied(self.store.revision, b"", RequestTimeoutError()))
         for read_done in self._reads.expire(self.now_tick):
-            self._answer(read_done, RequestTimeoutError())
+            self._respond(read_done, RequestTimeoutError())
         self.leader_requests.tick(self.now_tick)
         self.leadership.settle(self.now_tick)
         self.leader_requests.put(self.leader)
@@ -357,8 +359,8 @@ class Member:
             self._lost_leader = NO_MEMBER
         if isinstance(message, LeaseRequest):
             self.leader_requests.take(message)
-        elif isinstance(message, LeaseAnswer):
-            self.leader_requests.on_answer(message)
+        elif isinstance(message, LeaseResponse):
+            self.leader_requests.on_response(message)
         elif message.snapshot is not None and message.snapshot.index > self.commit_index:
             self._snapshot_receiver.on_message(message)
         elif message.type is MessageType.PROP:
@@ -431,7 +433,7 @@ class Member:
         return ready
 
     def _propose_change(self) -> None:
-        """Proposes the oldest change of members. A leader with another change in progress drops a forwarded one silently, so it
+        """Proposes the oldest membership change. A leader with another change in progress drops a forwarded one silently, so it
         is proposed again until it is applied. If two are accepted, only the first takes effect, because both are based on the
         same version.
         """
@@ -444,7 +446,7 @@ class Member:
             self._change_tick = self.now_tick + self.config.read_retry_ticks
 
     def advance(self, ready: Ready) -> None:
-        """`ready` has been persisted and its messages passed on: applies the committed entries and answers their requests."""
+        """`ready` has been persisted and its messages passed on: applies the committed entries and completes their requests."""
         self._node.advance(ready)
         self._mirror_raft()
         if ready.snapshot is not None:
@@ -455,9 +457,9 @@ class Member:
         dones, responses = self._apply(ready.committed) if ready.committed else ([], [])
         self._observe_leadership()
         for state in ready.read_states:
-            self._reads.answer(state.context, state.index)
+            self._reads.on_response(state.context, state.index)
         for done, applied in zip(dones, responses, strict=True):
-            try:  # not `_answer`, which would cost a call for every request
+            try:  # not `_respond`, which would cost a call for every request
                 done(applied)
             except Exception as error:
                 self._fail(done, applied, error)
@@ -488,7 +490,7 @@ class Member:
         if not more_compaction and self._compaction_waiters:
             waiters, self._compaction_waiters = self._compaction_waiters, []
             for done in waiters:
-                self._answer(done, Applied(self.store.revision))
+                self._respond(done, Applied(self.store.revision))
         if self.chores:
             chores, self.chores = self.chores, []
             for chore in chores:
@@ -500,25 +502,25 @@ class Member:
         self._stopped = error or StoppedError()
         waiters, self._compaction_waiters = self._compaction_waiters, []
         for done in self._proposals.abandon() + waiters:
-            self._answer(done, Applied(self.store.revision, b"", self._stopped))
+            self._respond(done, Applied(self.store.revision, b"", self._stopped))
         for read_done in self._reads.abandon():
-            self._answer(read_done, self._stopped)
+            self._respond(read_done, self._stopped)
         self.leadership.stop(self._stopped)
         self.leader_requests.stop(self._stopped)
 
     # ---- inside ----
 
-    def _answer(self, done: Callable[[Any], object], answer: Any) -> None:
+    def _respond(self, done: Callable[[Any], object], result: Any) -> None:
         try:
-            done(answer)
+            done(result)
         except Exception as error:
-            self._fail(done, answer, error)
+            self._fail(done, result, error)
 
-    def _fail(self, done: Callable[[Any], object], answer: Any, error: Exception) -> None:
-        """done(answer) has raised an exception."""
+    def _fail(self, done: Callable[[Any], object], result: Any, error: Exception) -> None:
+        """`done(result)` has raised an exception."""
         self.on_bug(error)
         failure = InternalError(error)
-        self._run(partial(done, Applied(self.store.revision, b"", failure) if isinstance(answer, Applied) else failure))
+        self._run(partial(done, Applied(self.store.revision, b"", failure) if isinstance(result, Applied) else failure))
 
     def _run(self, function: Callable[[], object]) -> None:
         try:
@@ -539,7 +541,7 @@ class Member:
         if leader != self._known_leader:
             self._known_leader = leader
             for read_done in self._reads.pop_asked():
-                self._answer(read_done, LeaderChangedError())
+                self._respond(read_done, LeaderChangedError())
             self.leader_requests.ask_again()
         if leader != NO_MEMBER:
             self._publish()

@@ -1,7 +1,7 @@
-"""Checks and builds changes of members: add, remove, update and promote (etcd: server/etcdserver/server.go, api/membership).
+"""Validates and builds membership changes: add, remove, update and promote.
 
 Each function takes the current membership and returns the change to propose, or raises etcd's error. If another change is applied
-first, the caller repeats this.
+first, the caller retries. Upstream: server/etcdserver/server.go and api/membership.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kvcluster.apply import Membership, MembershipChange, Seat, check_urls
+from kvcluster.apply import Membership, MembershipChange, RaftAttributes, check_urls
 from kvcluster.errors import (
     LearnerNotReadyError,
     MemberExistsError,
@@ -43,7 +43,7 @@ def add(
     A quorum of the voters and the new member must be connected without it, also if it begins as a learner (etcd 3.6.14). Only a
     single member may always add another one.
     """
-    if id in membership.seats or id in membership.removed:
+    if id in membership.members or id in membership.removed:
         raise MemberExistsError
     _check_urls_free(membership, id, urls)
     if is_learner:
@@ -54,14 +54,14 @@ def add(
     voters = membership.voters
     if len(voters) > 1 and sum(map(is_healthy, voters)) < _quorum(len(voters) + 1):
         raise UnhealthyClusterError
-    return membership.with_seat(id, Seat(urls, is_learner))
+    return membership.with_member(id, RaftAttributes(urls, is_learner))
 
 
 def remove(
     membership: Membership, names: dict[int, str], id: int, own_id: int, is_up: IsUp, is_healthy: IsUp
 ) -> MembershipChange:
-    seat = _seat(membership, id)
-    if not seat.is_learner:
+    member = _get_member(membership, id)
+    if not member.is_learner:
         left = [voter for voter in membership.voters if voter != id]
         if not left:
             raise NotEnoughStartedMembersError
@@ -74,36 +74,36 @@ def remove(
 
 
 def update(membership: Membership, id: int, peer_urls: Sequence[str]) -> MembershipChange:
-    seat = _seat(membership, id)
+    member = _get_member(membership, id)
     urls = check_urls(peer_urls)
     _check_urls_free(membership, id, urls)
-    return membership.with_seat(id, seat._replace(peer_urls=urls))
+    return membership.with_member(id, member._replace(peer_urls=urls))
 
 
 def promote(membership: Membership, names: dict[int, str], id: int, is_in_sync: bool) -> MembershipChange:
-    seat = _seat(membership, id)
+    member = _get_member(membership, id)
     if not is_in_sync:
         raise LearnerNotReadyError
-    if not seat.is_learner:
+    if not member.is_learner:
         raise MemberNotLearnerError
     _check_started([*membership.voters, id], names)
-    return membership.with_seat(id, seat._replace(is_learner=False))
+    return membership.with_member(id, member._replace(is_learner=False))
 
 
 def _quorum(size: int) -> int:
     return size // 2 + 1
 
 
-def _seat(membership: Membership, id: int) -> Seat:
-    seat = membership.seats.get(id)
-    if seat is None:
+def _get_member(membership: Membership, id: int) -> RaftAttributes:
+    member = membership.members.get(id)
+    if member is None:
         raise MemberNotFoundError
-    return seat
+    return member
 
 
 def _check_urls_free(membership: Membership, id: int, urls: tuple[str, ...]) -> None:
-    for other, seat in membership.seats.items():
-        if other != id and set(urls) & set(seat.peer_urls):
+    for other, member in membership.members.items():
+        if other != id and set(urls) & set(member.peer_urls):
             raise PeerUrlExistsError
 
 

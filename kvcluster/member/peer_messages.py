@@ -1,7 +1,7 @@
-"""The messages between members: those of raft, and requests that only the leader can answer (lease renewal, time to live).
+"""Peer messages: Raft messages, and lease requests that are forwarded to the leader.
 
-Such requests are not replicated. They are sent like raft messages and may be lost; the sender waits with a timeout. An answer has
-the number of its request.
+Lease requests (keep-alive, TTL) are not replicated. They are sent like Raft messages and may be lost, so the sender has
+a timeout. A response carries the number of its request.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ TIME_TO_LIVE: Final = 2
 IN_SYNC: Final = 3
 
 NOT_LEADER: Final = -2
-"""ttl_s of an answer from a member that does not lead: the request must be repeated."""
+"""The `ttl_s` in the response of a member that is not the leader: the request must be retried."""
 
 
 class LeaseRequest(NamedTuple):
@@ -29,7 +29,7 @@ class LeaseRequest(NamedTuple):
     lease: int
 
 
-class LeaseAnswer(NamedTuple):
+class LeaseResponse(NamedTuple):
     """leader → follower. ttl_s: seconds; -1 for an unknown lease (for RENEW: 0); NOT_LEADER."""
 
     to: int
@@ -40,13 +40,13 @@ class LeaseAnswer(NamedTuple):
     keys: tuple[bytes, ...] = ()
 
 
-PeerMessage = Message | LeaseRequest | LeaseAnswer
+PeerMessage = Message | LeaseRequest | LeaseResponse
 
 _RAFT: Final = b"\x00"
 _REQUEST: Final = b"\x01"
-_ANSWER: Final = b"\x02"
+_RESPONSE: Final = b"\x02"
 _REQUEST_FORM: Final = struct.Struct("<BQQQq")
-_ANSWER_FORM: Final = struct.Struct("<QQQqqI")
+_RESPONSE_FORM: Final = struct.Struct("<QQQqqI")
 _LENGTH: Final = struct.Struct("<I")
 
 
@@ -56,7 +56,7 @@ def encode_peer_message(message: PeerMessage) -> bytes:
         return _RAFT + encode_message(message)
     if isinstance(message, LeaseRequest):
         return _REQUEST + _REQUEST_FORM.pack(*message)
-    parts = [_ANSWER, _ANSWER_FORM.pack(*message[:5], len(message.keys))]
+    parts = [_RESPONSE, _RESPONSE_FORM.pack(*message[:5], len(message.keys))]
     for key in message.keys:
         parts += (_LENGTH.pack(len(key)), key)
     return b"".join(parts)
@@ -72,8 +72,8 @@ def decode_peer_message(data: bytes) -> PeerMessage:
             return message
         if kind == _REQUEST:
             return _decode_request(body)
-        if kind == _ANSWER:
-            return _decode_answer(body)
+        if kind == _RESPONSE:
+            return _decode_response(body)
     except struct.error as error:
         raise ValueError(f"a peer message is cut short: {error}") from error
     raise ValueError(f"unknown kind of peer message: {kind!r}")
@@ -86,9 +86,9 @@ def _decode_request(body: bytes) -> LeaseRequest:
     return request
 
 
-def _decode_answer(body: bytes) -> LeaseAnswer:
-    to, sender, number, ttl_s, granted_ttl_s, count = _ANSWER_FORM.unpack_from(body)
-    at = _ANSWER_FORM.size
+def _decode_response(body: bytes) -> LeaseResponse:
+    to, sender, number, ttl_s, granted_ttl_s, count = _RESPONSE_FORM.unpack_from(body)
+    at = _RESPONSE_FORM.size
     keys = []
     for _ in range(count):
         (length,) = _LENGTH.unpack_from(body, at)
@@ -99,4 +99,4 @@ def _decode_answer(body: bytes) -> LeaseAnswer:
         at += length
     if at != len(body):
         raise ValueError("a peer message is longer than it says")
-    return LeaseAnswer(to, sender, number, ttl_s, granted_ttl_s, tuple(keys))
+    return LeaseResponse(to, sender, number, ttl_s, granted_ttl_s, tuple(keys))

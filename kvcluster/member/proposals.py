@@ -1,7 +1,7 @@
-"""Tracks the requests that go through the log, until they are committed or time out.
+"""Tracks pending proposals until they are committed or time out.
 
-    add ──▶ queued ──take──▶ proposed ──find (entry applied)──▶ answered
-              └──────────────────┴─────── expire ──▶ answered with a timeout
+    add ──▶ queued ──take──▶ proposed ──find (entry applied)──▶ completed
+              └──────────────────┴─────── expire ──▶ timed out
 
 The data of an entry is: op (1 byte), run (8 bytes: this member in this incarnation), number (8 bytes), the client's request. The
 first three, its head, identify the request that `find` returns. A request that timed out may still be committed, which is why its
@@ -45,7 +45,7 @@ def check_proposals(entries: Sequence[Entry]) -> dict[bytes, Any]:
 
 
 class Proposals:
-    """The requests of one member. `waiting`: those without an answer; `expired_count`: how many have timed out. Read only.
+    """The requests of one member. `waiting`: those without a result; `expired_count`: how many have timed out. Read only.
 
     Deadlines are ticks and increase with every add, so the first in the table expires first.
     """
@@ -60,7 +60,7 @@ class Proposals:
         self.expired_count = 0
         self.queued: list[bytes] = []
         self.queued_changes: list[bytes] = []
-        """Changes of members, until they are answered; proposed one at a time."""
+        """Pending membership changes; proposed one at a time."""
         self.waiting: dict[bytes, tuple[Done, Any, int]] = {}  # key: the entry's head
 
     def add(self, op: int, payload: bytes, done: Done, parsed: Any, deadline_tick: int) -> None:
@@ -70,12 +70,12 @@ class Proposals:
         self.queued.append(head + payload)
 
     def add_change(self, op: int, payload: bytes, done: Done, parsed: Any, deadline_tick: int) -> None:
-        """Like `add`, for a change of members."""
+        """Like `add`, for a membership change."""
         self.add(op, payload, done, parsed, deadline_tick)
         self.queued_changes.append(self.queued.pop())
 
     def oldest_change(self) -> bytes | None:
-        """The next change of members to propose. Removes those that have been answered."""
+        """The next membership change to propose. Removes those that have completed."""
         while self.queued_changes and self.queued_changes[0][:HEAD_BYTES] not in self.waiting:
             del self.queued_changes[0]
         return self.queued_changes[0] if self.queued_changes else None
@@ -106,7 +106,7 @@ class Proposals:
         return list(expired.values())
 
     def withdraw(self, done: Done) -> None:
-        """Removes the requests of `done` that are queued but not proposed, without answering them."""
+        """Removes the requests of `done` that are queued but not proposed, without calling it."""
         kept = []
         for data in self.queued:
             head = data[:HEAD_BYTES]

@@ -1,11 +1,11 @@
-"""Linearizable reads: all reads of one turn share one read-index request to the leader (Raft thesis 6.4).
+"""Linearizable reads: all reads of one turn share one ReadIndex request to the leader (Raft thesis 6.4).
 
     add ──▶ waiting ──ask──▶ asked ──index──▶ kept until applied ≥ index ──▶ released
-               ▲               │ no answer in time (retry)
+               ▲               │ no response in time (retry)
                └───────────────┘
 
 While a request is in flight, new reads wait for the next one, which will include everything written before it. If the leader
-changes, the reads in flight fail with "leader changed", and clients repeat them.
+changes, the reads in flight fail with "leader changed", and clients retry them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Done = Callable[[EtcdError | None], object]
 class Reads:
     """The reads of one member. At most one request is in flight.
 
-    incarnation: part of every context. An answer to a request of an earlier run may still arrive, and its index does not include
+    incarnation: part of every context. A response to a request of an earlier run may still arrive, and its index does not include
     what was written since.
     """
 
@@ -30,7 +30,7 @@ class Reads:
         self._incarnation = incarnation
         self._waiting: list[tuple[Done, int]] = []
         self._asked: list[tuple[Done, int]] = []
-        """Those that share the request in flight, each with its deadline. _retry_tick: when to repeat the request."""
+        """Those that share the request in flight, each with its deadline. _retry_tick: when to retry the request."""
         self._retry_tick = 0
         self._context = b""
         self._held: list[tuple[int, list[tuple[Done, int]]]] = []
@@ -63,8 +63,8 @@ class Reads:
         self._asked, self._waiting = self._waiting, []
         self._retry_tick = retry_tick
 
-    def answer(self, context: bytes, index: int) -> None:
-        """The leader's answer: reads are safe once `index` is applied. Answers to older requests are ignored."""
+    def on_response(self, context: bytes, index: int) -> None:
+        """The leader's response: reads are safe once `index` is applied. Responses to older requests are ignored."""
         if self._asked and context == self._context:
             self._held.append((index, self._asked))
             self._asked = []
@@ -74,7 +74,7 @@ class Reads:
         self._held.append((index, [(done, deadline_tick)]))
 
     def release(self, applied_index: int) -> list[Done]:
-        """Removes and returns the reads that can be answered now, in order."""
+        """Removes and returns the reads that can be served now, in order."""
         if not self._held:
             return []
         ready = [done for index, reads in self._held if index <= applied_index for done, _ in reads]
@@ -87,7 +87,7 @@ class Reads:
         return [done for done, _ in asked]
 
     def retry(self, now_tick: int) -> None:
-        """Repeats a request that got no answer in time, together with the reads added since."""
+        """Retries a request that got no response in time, together with the reads added since."""
         if self._asked and self._retry_tick <= now_tick:
             self._waiting = [*self._asked, *self._waiting]
             self._asked = []

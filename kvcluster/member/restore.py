@@ -1,4 +1,4 @@
-"""Reads a file in etcd's storage format, written by etcd or by backup.py, as the state of a new cluster.
+"""Snapshot restore: reads a bbolt file, written by etcd or by backup.py, as the state of a new cluster.
 
 Keys with their history, leases, users, roles and alarms are restored, as by etcdutl; the members are those of the new cluster.
 """
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from kvcluster import pb
-from kvcluster.apply import Seat, State
+from kvcluster.apply import RaftAttributes, State
 from kvcluster.bolt import BoltError, BoltReader
 from kvcluster.errors import CorruptSnapshotError, EtcdError
 from kvcluster.lease import Lessor
@@ -22,7 +22,7 @@ from kvcluster.member.config import MemberRecord
 from kvcluster.member.snapshot import encode_state, load_state
 from kvcluster.mvcc import KeyValue, Store, encode_versions
 from kvcluster.raft import Snapshot, chunks_of
-from kvcluster.watch import Hub
+from kvcluster.watch import WatchHub
 
 EXPORT_ITEMS: Final = 10_000
 
@@ -44,7 +44,7 @@ def describe_backup(file: bytes) -> BackupInfo:
 def export_snapshot(snapshot: Snapshot) -> bytes:
     """The state in a member's raft snapshot as a file in etcd's storage format. Raises CorruptSnapshotError."""
     store = Store()
-    state = State(store, Lessor(), Hub(store))
+    state = State(store, Lessor(), WatchHub(store))
     load_state(state, chunks_of(snapshot.data))
     backup = Backup(state, snapshot.index, snapshot.term)
     while backup.step(EXPORT_ITEMS):
@@ -73,8 +73,8 @@ def _read_buckets(reader: BoltReader, members: tuple[MemberRecord, ...], bump_re
     if not meta:
         raise BoltError("it has no bucket with the name meta")
     store, lessor = Store(), Lessor()
-    state = State(store, lessor, Hub(store))
-    state.membership.seats = {record.id: Seat(record.peer_urls, record.is_learner) for record in members}
+    state = State(store, lessor, WatchHub(store))
+    state.membership.members = {record.id: RaftAttributes(record.peer_urls, record.is_learner) for record in members}
     compacted = meta.get(b"scheduledCompactRev")
     store.load(encode_versions(_versions(reader), REVISION.unpack(compacted)[0] if compacted else -1, bump_revision))
     for _, value in reader.items(b"lease"):

@@ -3,9 +3,9 @@
     SNAP message ──on_message──▶ decoding, beside the current state ──step──▶ passed to raft
                                                    Ready.snapshot ──load──▶ replaces the state
 
-Meanwhile the member keeps working: it answers heartbeats and serves reads from its old state. If raft then finds the snapshot
-outdated, the next one replaces it. For raft, a snapshot that is handled late or dropped is like a message that the network
-delayed or lost.
+Meanwhile the member keeps working: it acknowledges heartbeats and serves reads from its old state. If raft then finds the
+snapshot outdated, the next one replaces it. For raft, a snapshot that is handled late or dropped is like a message that the
+network delayed or lost.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class SnapshotReceiver:
 
     def step(self) -> Message | None:
         """Decodes some records. Returns the message once its snapshot is complete. Raises CorruptSnapshotError for a damaged one;
-        the leader repeats it."""
+        the leader resends it."""
         message, decoder = self._message, self._decoder
         try:
             if message is None or decoder is None or decoder.step(STEP_RECORDS):

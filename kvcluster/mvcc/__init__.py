@@ -1,9 +1,9 @@
-"""Multi-version key-value store in memory, with etcd's revisions, ranges, history and compaction. Synchronous.
+"""The in-memory MVCC store, with etcd's revisions, ranges, history and compaction. Upstream: server/storage/mvcc.
 
     store = Store()
     event = store.put(b"a", b"1")                   # revision 2
     txn = store.begin(); txn.put(b"b", b"2"); txn.delete_range(b"a"); events = txn.commit()    # revision 3
-    store.range(b"a", b"\\x00", revision=2).kvs      # the past
+    store.range(b"a", b"\\x00", revision=2).kvs      # a historical read
     store.compact(3); store.compact_step()
 
 Read store.py first. The semantics are those of etcd's API (etcd.io/docs: "KV API guarantees", "Data model").

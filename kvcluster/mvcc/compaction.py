@@ -19,8 +19,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvcluster.mvcc.history import History, records_of
-from kvcluster.mvcc.index import Index
+from kvcluster.mvcc.history import EventHistory, records_of
+from kvcluster.mvcc.index import KeyIndex
 
 MAX_STEP_BYTES: Final = 16 << 20
 """Limit of a step, in bytes of values. One record is always processed, however large."""
@@ -40,7 +40,7 @@ class Compaction:
         self.is_done = False
         self._cut_at_target = 0
 
-    def step(self, index: Index, history: History, compacted_revision: int, budget: int) -> bool:
+    def step(self, index: KeyIndex, history: EventHistory, compacted_revision: int, budget: int) -> bool:
         """Frees up to `budget` (>= 1) records. Returns whether there is more to do."""
         left = budget
         end = min(compacted_revision, history.last + 1)
@@ -65,7 +65,7 @@ class Compaction:
         return not self.is_done
 
 
-def drop_records(history: History, end: int, budget: int) -> dict[bytes, int]:
+def drop_records(history: EventHistory, end: int, budget: int) -> dict[bytes, int]:
     """Drops up to `budget` records below revision `end` from the front of the history. Returns their keys with the last
     revision."""
     changed: dict[bytes, int] = {}

@@ -6,8 +6,8 @@ Freeing an index with a million keys at once would block for a quarter of a seco
 from __future__ import annotations
 
 from kvcluster.mvcc.compaction import drop_records
-from kvcluster.mvcc.history import History
-from kvcluster.mvcc.index import Index
+from kvcluster.mvcc.history import EventHistory
+from kvcluster.mvcc.index import KeyIndex
 
 
 class DeferredFree:
@@ -16,10 +16,10 @@ class DeferredFree:
     __slots__ = ("_indexes", "_histories")
 
     def __init__(self) -> None:
-        self._indexes: list[Index] = []
-        self._histories: list[History] = []
+        self._indexes: list[KeyIndex] = []
+        self._histories: list[EventHistory] = []
 
-    def add(self, index: Index, history: History) -> None:
+    def add(self, index: KeyIndex, history: EventHistory) -> None:
         """Takes over an index and history that nothing else uses, except for single records."""
         self._indexes.append(index)
         self._histories.append(history)
@@ -37,7 +37,7 @@ class DeferredFree:
         return bool(self._histories or self._indexes)
 
 
-def _free_index(index: Index, budget: int) -> bool:
+def _free_index(index: KeyIndex, budget: int) -> bool:
     """Frees lists, not records, because the history holds most of the records too. Returns whether there is more to do."""
     for versions in index.tables:
         while versions and budget > 0:

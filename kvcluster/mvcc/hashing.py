@@ -1,4 +1,4 @@
-"""Computes hashes of the store, to compare members with each other.
+"""Hashes of the store for Hash and HashKV, which compare members with each other.
 
 They depend on what is visible, not on how much of a compaction has been freed. The numbers differ from etcd's (a CRC-32C of its
 records on disk); clients only compare members with each other.
@@ -12,22 +12,22 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
-from kvcluster.mvcc.history import History
-from kvcluster.mvcc.index import TO_THE_END, Index
+from kvcluster.mvcc.history import EventHistory
+from kvcluster.mvcc.index import TO_THE_END, KeyIndex
 from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
 _FIELDS: Final = Struct("<IIIqqqq")
 
 
-def hash_at(index: Index, revision: int) -> int:
+def hash_at(index: KeyIndex, revision: int) -> int:
     """Hashes the pairs that a read at `revision` returns, in key order."""
     crc = crc32(b"store")  # not 0, which clients take for a missing field
     versions = (version_at(index.versions_of(key), revision) for key in index.keys_between(b"", TO_THE_END))
     return _add(crc, (kv for kv in versions if kv is not None))
 
 
-def hash_all(index: Index, history: History, compacted_revision: int) -> int:
+def hash_all(index: KeyIndex, history: EventHistory, compacted_revision: int) -> int:
     """Hashes the pairs last changed below the compacted revision, in key order, then all changes from there on."""
     crc = crc32(b"%d" % compacted_revision)
     if compacted_revision > 0:

@@ -37,7 +37,7 @@ Item = Batch | KeyValue | list[KeyValue] | None
 FindBefore = Callable[[KeyValue], KeyValue | None]
 
 
-class History:
+class EventHistory:
     """The changes of revisions `first` .. `last` (read only); empty if last == first - 1."""
 
     __slots__ = ("first", "last", "_blocks", "_newest", "_start", "_size", "_replaced")

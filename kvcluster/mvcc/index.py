@@ -1,4 +1,4 @@
-"""Index of all keys: a hash table of versions for reads of one key, and sorted lists of keys for ranges.
+"""The key index: a hash table for single keys, and sorted lists for ranges. Upstream: mvcc/index.go.
 
 It contains the state that puts and deletes change. Current revision, transactions and history are in store.py and txn.py, which
 also determine the revision of each change.
@@ -51,8 +51,8 @@ TABLES: Final = 64
 _MASK: Final = TABLES - 1
 
 
-class Index:
-    """See the module. Do not change it while iterating over `keys_between`."""
+class KeyIndex:
+    """All stored versions by key. Do not modify it while iterating over `keys_between`."""
 
     __slots__ = ("tables", "live", "dead", "size_bytes")
 

@@ -1,4 +1,4 @@
-"""Encodes a store as bytes and decodes it again; at once, or in steps while the store is in use.
+"""The snapshot format of the MVCC store, encoded at once or incrementally while the store is in use.
 
 Layout, little endian (version 1):
 
@@ -8,7 +8,7 @@ Layout, little endian (version 1):
              batches:    for each revision from the compacted one (or 2) to the current one: count u32, records
     record   key length u32 | value length u32 | create, mod, version, lease i64 | key | value
 
-The base pairs answer reads at the compacted revision; the batches replay every later revision and form the history. Versions that
+The base pairs serve reads at the compacted revision; the batches replay every later revision and form the history. Versions that
 a compaction has made invisible are not written even if they are not freed yet, so all members write the same bytes.
 
 `SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder writes the state of the revision at
@@ -29,8 +29,8 @@ from zlib import crc32
 
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc.chunks import ChunkReader
-from kvcluster.mvcc.history import History
-from kvcluster.mvcc.index import TO_THE_END, Index
+from kvcluster.mvcc.history import EventHistory
+from kvcluster.mvcc.index import TO_THE_END, KeyIndex
 from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
@@ -55,7 +55,7 @@ _SINGLE: Final = Struct("<IIIqqqq")
 """The head of a batch of one record, and that of the record."""
 
 
-def encode_snapshot(index: Index, history: History, revision: int, compacted_revision: int) -> bytes:
+def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> bytes:
     """Encodes the whole snapshot at once; see the module."""
     base: list[KeyValue] = []
     for key in index.keys_between(b"", TO_THE_END) if compacted_revision > 0 else ():
@@ -119,7 +119,7 @@ class SnapshotEncoder:
 
     __slots__ = ("chunks", "size_bytes", "_parts", "_index", "_history", "_revision", "_compacted_revision", "_work")
 
-    def __init__(self, index: Index, history: History, revision: int, compacted_revision: int) -> None:
+    def __init__(self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> None:
         self.chunks: list[bytes] = [b""]  # the first is for the header, which is written last
         self.size_bytes = 0
         self._parts: list[bytes] = []
@@ -145,7 +145,7 @@ class SnapshotEncoder:
         return is_more
 
     def _write(self) -> Iterator[int]:
-        """Does all the work, and pauses after each small part: yields the number of bytes processed."""
+        """Does all the work. After each small step it yields the number of bytes processed."""
         base = 0
         if self._compacted_revision > 0:
             for kv in self._base_pairs():
@@ -206,8 +206,8 @@ class SnapshotDecoder:
     )
 
     def __init__(self, source: ChunkReader) -> None:
-        self.index = Index()
-        self.history = History(0)
+        self.index = KeyIndex()
+        self.history = EventHistory(0)
         self.revision = self.compacted_revision = 0
         self._left_records = self._left_bytes = 0  # of the current step
         self._source = source
@@ -227,7 +227,7 @@ class SnapshotDecoder:
         return False
 
     def _read(self) -> Iterator[int]:
-        """Does all the work, and pauses after each small part: yields the number of bytes processed."""
+        """Does all the work. After each small step it yields the number of bytes processed."""
         source = self._source
         checksum = _check_header(source)
         yield from self._read_body()
@@ -244,7 +244,7 @@ class SnapshotDecoder:
             raise CorruptSnapshotError(f"corrupt store snapshot: {batches} revisions from {first} to {self.revision}")
         for _ in range(base):
             yield len(self._read_record().value)
-        history = self.history = History(first)
+        history = self.history = EventHistory(first)
         while history.last < self.revision:
             if size_bytes := self._read_single_changes():
                 yield size_bytes
@@ -312,7 +312,7 @@ def _check_header(source: ChunkReader) -> int:
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a store snapshot: it begins with {magic!r}, not {_MAGIC!r}")
     if version != _VERSION:
-        raise CorruptSnapshotError(f"store snapshot of version {version}; this program reads version {_VERSION}")
+        raise CorruptSnapshotError(f"store snapshot of version {version}; this release reads version {_VERSION}")
     if source.left_bytes != length:
         raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} bytes of {length}")
     source.begin_checksum()

@@ -1,6 +1,6 @@
-"""The multi-version store: etcd's key space with its revisions, in memory.
+"""The MVCC store: etcd's key space with its revisions, in memory. Upstream: mvcc/kvstore.go.
 
-`Store` answers reads at any revision that is not compacted, creates one revision for every write, and keeps the events of each
+`Store` serves reads at any revision that is not compacted, creates one revision for every write, and keeps the events of each
 revision for watchers that start in the past. It does not validate requests (empty keys, leases, quota: kvcluster/apply and rpc
 do), has no clock and does no I/O. It is synchronous, and used by one thread: apply writes, everything else reads. While a
 transaction is open, read only through it, because the store is in an intermediate state.
@@ -30,8 +30,8 @@ from kvcluster.mvcc.chunks import ChunkReader
 from kvcluster.mvcc.compaction import Compaction
 from kvcluster.mvcc.deferred_free import DeferredFree
 from kvcluster.mvcc.hashing import hash_all, hash_at
-from kvcluster.mvcc.history import Batch, History, events_of, records_of
-from kvcluster.mvcc.index import TO_THE_END, Index
+from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
+from kvcluster.mvcc.index import TO_THE_END, KeyIndex
 from kvcluster.mvcc.keyindex import as_list
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_snapshot
@@ -45,7 +45,7 @@ NEVER_COMPACTED: Final = -1
 
 
 class Store:
-    """See the module. `revision`, `compacted_revision` and `compacted_before`, the one before that, are read only."""
+    """The versioned key space. `revision`, `compacted_revision` and its predecessor `compacted_before` are read only."""
 
     __slots__ = (
         "revision",
@@ -63,8 +63,8 @@ class Store:
     def __init__(self) -> None:
         self.revision = FIRST_REVISION
         self.compacted_revision = self.compacted_before = NEVER_COMPACTED
-        self._index = Index()
-        self._history = History(first=FIRST_REVISION + 1)
+        self._index = KeyIndex()
+        self._history = EventHistory(first=FIRST_REVISION + 1)
         self._txn: Txn | None = None
         self._compaction = Compaction()
         self._old_state = DeferredFree()

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvcluster.errors import FutureRevisionError
-from kvcluster.mvcc.index import Index
+from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.records import Event, KeyValue, RangeResult
 
 
@@ -27,7 +27,7 @@ class Txn:
 
     def __init__(
         self,
-        index: Index,
+        index: KeyIndex,
         begin_revision: int,
         check_not_compacted: Callable[[int], None],
         end: Callable[[list[Event]], None],

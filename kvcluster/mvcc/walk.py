@@ -1,12 +1,12 @@
-"""Lists all versions of a store in the order of their revisions, in steps; used to write etcd's own storage format."""
+"""Iterates incrementally over all versions of a store in revision order, to write etcd's bbolt format."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Final
 
-from kvcluster.mvcc.history import History
-from kvcluster.mvcc.index import Index
+from kvcluster.mvcc.history import EventHistory
+from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
@@ -21,7 +21,7 @@ class HistoryWalk:
 
     __slots__ = ("revision", "compacted_revision", "_index", "_history")
 
-    def __init__(self, index: Index, history: History, revision: int, compacted_revision: int) -> None:
+    def __init__(self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> None:
         self.revision = revision
         self.compacted_revision = compacted_revision
         self._index = index

@@ -1,4 +1,4 @@
-"""Transports for messages between members: TCP, or memory within one process. They may drop messages, and never block."""
+"""Peer transports, over TCP or in memory. They may drop messages, and never block. Upstream: rafthttp."""
 
 from collections.abc import Sequence
 from typing import Protocol

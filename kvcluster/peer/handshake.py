@@ -1,4 +1,4 @@
-"""The connecting side's part of the handshake between members (protocol.py), and the question of a new member."""
+"""The dialer's side of the peer handshake (protocol.py), and a joining member's membership request."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import os
 from typing import Any
 
-from kvcluster.peer.protocol import ANSWER_BYTES, HelloAnswer, decode_answer, encode_join
+from kvcluster.peer.protocol import RESPONSE_BYTES, HelloResponse, decode_response, encode_join
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 
 HANDSHAKE_S = 5.0
@@ -16,7 +16,7 @@ SECRET_IS_MISSING = (
 
 
 class UnprovenError(ValueError):
-    """The other side did not prove that it knows the secret; the text is its answer, or describes what is missing."""
+    """The peer did not prove that it knows the secret. The message is its response, or describes what is missing."""
 
 
 async def ask_membership(
@@ -28,7 +28,7 @@ async def ask_membership(
         try:
             response, text = await introduce(reader, writer, encode_join(), secret)
         except asyncio.IncompleteReadError as error:
-            raise ValueError("the connection ended before the answer") from error
+            raise ValueError("the connection was closed before the response") from error
         finally:
             writer.close()
     if not response.is_welcome:
@@ -38,26 +38,28 @@ async def ask_membership(
 
 async def introduce(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, hello: bytes, secret: PeerSecret | None
-) -> tuple[HelloAnswer, bytes]:
-    """The connecting side's part of the handshake. Returns the answer and its text. Raises UnprovenError (a ValueError) without a
-    valid proof, ValueError, IncompleteReadError."""
+) -> tuple[HelloResponse, bytes]:
+    """Performs the dialer's side of the handshake. Returns the response and its payload.
+
+    Raises UnprovenError (a ValueError) without a valid proof, ValueError, IncompleteReadError.
+    """
     writer.write(hello)
-    response, _, text = await _read_answer(reader)
+    response, _, text = await _read_response(reader)
     if secret is None:
         return response, text
     if not response.is_challenge:
         raise UnprovenError("it does not use the secret of --peer-secret-file; start all members with the same file")
     challenge, nonce = text, os.urandom(NONCE_BYTES)
     writer.write(nonce + secret.prove(DIALER, hello, challenge, nonce))
-    response, head, text = await _read_answer(reader)
+    response, head, text = await _read_response(reader)
     proof = await reader.readexactly(PROOF_BYTES)
     if not secret.is_proof(proof, ACCEPTOR, hello, challenge, nonce, head + text):
         raise UnprovenError(text.decode("utf-8", "replace"))
     return response, text
 
 
-async def _read_answer(reader: asyncio.StreamReader) -> tuple[HelloAnswer, bytes, bytes]:
-    """Returns (the answer, its fixed part as received, its text)."""
-    head = await reader.readexactly(ANSWER_BYTES)
-    response = decode_answer(head)
+async def _read_response(reader: asyncio.StreamReader) -> tuple[HelloResponse, bytes, bytes]:
+    """Returns (the response, its fixed header as received, its payload)."""
+    head = await reader.readexactly(RESPONSE_BYTES)
+    response = decode_response(head)
     return response, head, await reader.readexactly(response.text_bytes)

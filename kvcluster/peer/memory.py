@@ -1,5 +1,4 @@
-"""Transport between members in one process: passes messages on without encoding them. Links can be cut, slow or lossy,
-for tests."""
+"""In-process peer transport: passes messages on without encoding them, and can inject network faults."""
 
 from __future__ import annotations
 

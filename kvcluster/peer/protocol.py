@@ -1,4 +1,4 @@
-"""The protocol between members over a socket: a handshake, then messages with a length prefix.
+"""The peer wire protocol: a handshake, then length-prefixed messages.
 
     dialer   → HELLO      magic, cluster id, from, to, incarnation
                or MEET    like HELLO with another magic, from a member that the acceptor did not know
@@ -6,7 +6,7 @@
     acceptor → CHALLENGE  its nonce                       ┐ only if the acceptor has a secret (secret.py)
     dialer   → PROOF      its nonce, HMAC(DIALER, …)      ┘
     acceptor → WELCOME    its own incarnation, and its protocol versions; for a JOIN the membership as JSON instead
-               or REJECTION with a text, then closes        + HMAC(ACCEPTOR, …, this answer), if there was a challenge
+               or REJECTION with a reason, then closes      + HMAC(ACCEPTOR, …, this response), if there was a challenge
     dialer   → messages   after a MEET, the first one contains its addresses as JSON
                or PINGs   empty messages
     acceptor → PONG       one byte for each PING
@@ -49,11 +49,11 @@ PING_VERSION = 2
 FIRST_OPTIONAL_KIND = 0x80
 
 _HELLO = struct.Struct(">8sQQQQ")
-_ANSWER = struct.Struct(">8sBQH")
+_RESPONSE = struct.Struct(">8sBQH")
 _REJECTION, _WELCOME, _NOT_NOW, _CHALLENGE = range(4)
 
 HELLO_BYTES = _HELLO.size
-ANSWER_BYTES = _ANSWER.size
+RESPONSE_BYTES = _RESPONSE.size
 
 
 Addresses = tuple[tuple[str, int], ...]
@@ -85,8 +85,13 @@ class Hello(NamedTuple):
     is_meeting: bool = False
 
 
-class HelloAnswer(NamedTuple):
-    """`text_bytes` of text follow the fixed part; in a CHALLENGE it is the nonce. is_final: asking again is useless."""
+class HelloResponse(NamedTuple):
+    """The fixed header of a response to a HELLO.
+
+    Attributes:
+        is_final: Whether a retry is useless.
+        text_bytes: The size of the payload that follows. In a CHALLENGE it is the nonce.
+    """
 
     is_welcome: bool
     is_final: bool
@@ -129,11 +134,11 @@ def decode_addresses(data: bytes) -> Addresses:
 
 
 def encode_welcome(incarnation: int, text: bytes = b"") -> bytes:
-    return _ANSWER.pack(MAGIC, _WELCOME, incarnation, len(text)) + text
+    return _RESPONSE.pack(MAGIC, _WELCOME, incarnation, len(text)) + text
 
 
 def encode_versions(versions: Versions) -> bytes:
-    """The text of the WELCOME for a HELLO or MEET."""
+    """The payload of the WELCOME for a HELLO or MEET."""
     return _VERSIONS.pack(*versions)
 
 
@@ -151,19 +156,19 @@ def negotiate_version(own: Versions, welcome_text: bytes) -> int:
 
 def encode_rejection(incarnation: int, text: str, *, is_final: bool = True) -> bytes:
     said = text.encode()[:65_535]
-    return _ANSWER.pack(MAGIC, _REJECTION if is_final else _NOT_NOW, incarnation, len(said)) + said
+    return _RESPONSE.pack(MAGIC, _REJECTION if is_final else _NOT_NOW, incarnation, len(said)) + said
 
 
 def encode_challenge(nonce: bytes) -> bytes:
-    return _ANSWER.pack(MAGIC, _CHALLENGE, 0, len(nonce)) + nonce
+    return _RESPONSE.pack(MAGIC, _CHALLENGE, 0, len(nonce)) + nonce
 
 
-def decode_answer(data: bytes) -> HelloAnswer:
-    """Raises ValueError for bytes that are not an answer of a member."""
-    magic, kind, incarnation, text_bytes = _ANSWER.unpack(data)
+def decode_response(data: bytes) -> HelloResponse:
+    """Raises ValueError for bytes that are not a response of a member."""
+    magic, kind, incarnation, text_bytes = _RESPONSE.unpack(data)
     if magic != MAGIC or kind not in (_REJECTION, _WELCOME, _NOT_NOW, _CHALLENGE):
         raise ValueError("the other side is not a member of a kvcluster cluster")
-    return HelloAnswer(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, text_bytes)
+    return HelloResponse(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, text_bytes)
 
 
 class KnownIncarnations:

@@ -1,4 +1,4 @@
-"""Passes messages between members that run as processes, and delays or loses them on request.
+"""Fault injection proxy between member processes: partitions them, and delays or drops their messages.
 
     python -m kvcluster.peer.proxy DIR
 
@@ -24,7 +24,7 @@ from kvcluster.links import Links
 from kvcluster.peer.protocol import HELLO_BYTES, LENGTH, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
 from kvcluster.process.listening import BACKLOG
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 CHUNK_BYTES = 64 * 1024
 
@@ -69,9 +69,9 @@ class Proxy:
             there = asyncio.ensure_future(self._pass_messages(sender, target, reader, there_writer))
             back = asyncio.ensure_future(_copy(there_reader, writer))
             await asyncio.wait({there, back}, return_when=asyncio.FIRST_COMPLETED)
-            await end_tasks((there, back))
+            await cancel_tasks((there, back))
         except (OSError, ValueError, KeyError, asyncio.IncompleteReadError):
-            pass  # a member that is not running, or a program that is no member
+            pass  # a member that is not running, or a client that is not a member
         finally:
             for each in writers:
                 each.close()

@@ -1,6 +1,6 @@
 """Authenticates members to each other with a shared secret (the handshake is in protocol.py).
 
-The secret itself is never sent: a proof is an HMAC-SHA256 over the connection's HELLO and a new random number from each side.
+The secret itself is never sent: a proof is an HMAC-SHA256 over the connection's HELLO and a nonce from each side.
 This keeps out anyone who can connect, but does not protect against reading or changing the traffic; for that use TLS.
 """
 
@@ -27,18 +27,18 @@ class PeerSecret:
     def __init__(self, key: bytes) -> None:
         self._key = key
 
-    def prove(self, side: bytes, hello: bytes, challenge: bytes, nonce: bytes, answer: bytes = b"") -> bytes:
-        """The proof of one side (DIALER or ACCEPTOR) for this connection. All arguments except `answer` have fixed lengths."""
+    def prove(self, side: bytes, hello: bytes, challenge: bytes, nonce: bytes, response: bytes = b"") -> bytes:
+        """The proof of one side (DIALER or ACCEPTOR) for this connection. All arguments except `response` have fixed lengths."""
         import hmac  # imported only by members with a secret
 
-        return hmac.digest(self._key, b"".join((side, hello, challenge, nonce, answer)), "sha256")
+        return hmac.digest(self._key, b"".join((side, hello, challenge, nonce, response)), "sha256")
 
     def is_proof(
-        self, proof: bytes, side: bytes, hello: bytes, challenge: bytes, nonce: bytes, answer: bytes = b""
+        self, proof: bytes, side: bytes, hello: bytes, challenge: bytes, nonce: bytes, response: bytes = b""
     ) -> bool:
         import hmac
 
-        return hmac.compare_digest(proof, self.prove(side, hello, challenge, nonce, answer))
+        return hmac.compare_digest(proof, self.prove(side, hello, challenge, nonce, response))
 
 
 def read_secret(path: str) -> PeerSecret:

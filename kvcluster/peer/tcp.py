@@ -1,17 +1,17 @@
-"""Transport between members over TCP. It buffers a limited amount, may drop messages, and never blocks.
+"""Peer transport over TCP, with bounded buffers. It may drop messages, and never blocks. Upstream: rafthttp.
 
 Each member has one outgoing link to every other member. The link reconnects by itself, writes once per turn, and drops messages
-while it is down or has more than `max_buffer_bytes` unsent (raft repeats what matters). It never sends a message twice, because
+while it is down or has more than `max_buffer_bytes` unsent (Raft resends what matters). It never sends a message twice, because
 raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
 
-    link      trying ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──a pause, or that member connects──▶ trying
-                ├──no connection──▶ down; the pause doubles up to `max_retry_s`
-                ├──REJECTION──▶ ended: `failed` is called with PeerRejectedError. If the cluster has a secret and the rejection has
+    link      trying ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──backoff, or that member connects──▶ trying
+                ├──no connection──▶ down; the backoff doubles up to `max_retry_s`
+                ├──REJECTION──▶ end: `failed` is called with PeerRejectedError. If the cluster has a secret and the rejection has
                 │             no proof, see `doubt`
                 └──not known there──▶ down; the next attempt sends a MEET. That member was away when this one was added, and may
                                       learn of it only from this one, if it leads (etcd: rafthttp's remotes)
               Messages sent while it is trying are kept, up to `max_held_bytes`, until it is up or down: members that start
-              together would otherwise lose their first messages, and raft repeats them only after half a second or more.
+              together would otherwise lose their first messages, and Raft resends them only after half a second or more.
     incoming  new ──HELLO──▶ challenged ──PROOF──▶ accepted ──invalid message──▶ closed
                 │                  └──(at once without a secret)──▲
                 └──anything else, or not finished within `handshake_s`──▶ closed
@@ -58,8 +58,8 @@ from kvcluster.peer.protocol import (
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.process.listening import BACKLOG
-from kvcluster.timing.clock import back_off_s
-from kvcluster.timing.histogram import NETWORK_LIMITS_S, Durations
+from kvcluster.timing.clock import backoff_s
+from kvcluster.timing.histogram import NETWORK_LIMITS_S, Histogram
 
 log = logging.getLogger(__name__)
 
@@ -67,7 +67,7 @@ PING_S = 5.0
 """Time between measurements of the round trip to another member."""
 MAX_LINKS = 64
 """Members beyond this number are met only when the log or a snapshot contains them."""
-MAX_STRANGERS = 64
+MAX_UNAUTHENTICATED = 64
 """Limit of incoming connections that are not authenticated yet. The oldest ones are closed, so that nobody can lock members
 out."""
 
@@ -83,7 +83,7 @@ class PeerLimits(NamedTuple):
     max_held_bytes: int = 1024 * 1024
     # A larger message is dropped, and ends the connection if another member sends it.
     max_message_bytes: int = MAX_MESSAGE_BYTES
-    # The pause after a failed attempt to connect; it doubles up to the second number.
+    # The backoff after a failed connection attempt; it doubles up to `max_retry_s`.
     retry_s: float = 0.02
     max_retry_s: float = 1.0
     handshake_s: float = HANDSHAKE_S
@@ -92,7 +92,7 @@ class PeerLimits(NamedTuple):
 
 
 class PeerRejectedError(KvClusterError):
-    """Another member rejects this one; the text says why."""
+    """Another member rejects this one; the message says why."""
 
 
 class TcpPeerTransport:
@@ -139,13 +139,13 @@ class TcpPeerTransport:
         self._removed: dict[int, None] = {}
         self._is_started = False
         self.addresses = peers.get(member_id, ())
-        """Those of this member."""
+        """The addresses of this member."""
         self.sent_bytes: Counter[int] = Counter()
         """By member, like the next ones. During the handshake the sender counts as member 0, as in etcd."""
         self.received_bytes: Counter[int] = Counter()
         self.dropped_sends: Counter[int] = Counter()
         self.lost_links: Counter[int] = Counter()
-        self.round_trips: dict[int, Durations] = {}
+        self.round_trips: dict[int, Histogram] = {}
         self._links = {id: _Link(self, id, addresses) for id, addresses in peers.items() if id != member_id}
         self._servers: list[asyncio.Server] = []
         self._incoming: dict[_Incoming, None] = {}
@@ -336,7 +336,7 @@ class _Link:
                         *self._next_address(), ssl=self._owner.client_context
                     )
                     try:
-                        version = await self._greet(reader, writer)
+                        version = await self._handshake(reader, writer)
                     except BaseException:
                         writer.close()
                         raise
@@ -367,7 +367,7 @@ class _Link:
             self._owner.unreachable(self._peer)
             try:
                 failures += 1
-                async with asyncio.timeout(back_off_s(failures, limits.retry_s, limits.max_retry_s)):
+                async with asyncio.timeout(backoff_s(failures, limits.retry_s, limits.max_retry_s)):
                     await self._called.wait()
                 failures = 0
             except TimeoutError:
@@ -376,14 +376,14 @@ class _Link:
     async def _measure(self, reader: asyncio.StreamReader) -> None:
         """Measures the round trip from time to time, until the connection ends."""
         now_s = asyncio.get_running_loop().time
-        times = self._owner.round_trips.setdefault(self._peer, Durations(NETWORK_LIMITS_S))
+        times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_LIMITS_S))
         while True:
             self.write(PING)
             begun_s: float | None = now_s()
             try:
                 async with asyncio.timeout(PING_S):
                     while await reader.read(1):
-                        if begun_s is not None:  # otherwise this is the answer to an earlier one
+                        if begun_s is not None:  # otherwise this is the PONG of an earlier PING
                             times.add(now_s() - begun_s)
                             begun_s = None
                     return
@@ -395,28 +395,28 @@ class _Link:
         self._attempt += 1
         return self.addresses[self._attempt % len(self.addresses)]
 
-    async def _greet(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
+    async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
         """Does the handshake. Returns the protocol version of the connection."""
         owner = self._owner
         is_meeting, self._is_unknown = self._is_unknown, False
         hello = encode_hello(Hello(owner.cluster_id, owner.member_id, self._peer, owner.incarnation, is_meeting))
-        answer, said = await introduce(reader, writer, hello, owner.secret)
-        text = said.decode("utf-8", "replace")
-        if answer.is_challenge or answer.is_final:
-            raise PeerRejectedError(SECRET_IS_MISSING if answer.is_challenge else text)
-        if not answer.is_welcome:
+        response, payload = await introduce(reader, writer, hello, owner.secret)
+        text = payload.decode("utf-8", "replace")
+        if response.is_challenge or response.is_final:
+            raise PeerRejectedError(SECRET_IS_MISSING if response.is_challenge else text)
+        if not response.is_welcome:
             self._is_unknown = not is_meeting
             raise ValueError(text)
-        if not owner.incarnations.matches(self._peer, answer.incarnation):
+        if not owner.incarnations.matches(self._peer, response.incarnation):
             raise ValueError(lost_memory_text(self._peer))
-        version = negotiate_version(owner.limits.versions, said)
+        version = negotiate_version(owner.limits.versions, payload)
         owner.trust(self._peer)
         if is_meeting:
             writer.write(encode_addresses(owner.addresses))
         return version
 
     def cancel(self) -> None:
-        """Ends the link: the member was removed."""
+        """Closes the link, because the member was removed."""
         if self._task is not None:
             self._task.cancel()
 
@@ -427,7 +427,7 @@ class _Link:
 
 
 class _Incoming(asyncio.Protocol):
-    """A connection from another member: HELLO, our answer, then its messages."""
+    """A connection from another member: HELLO, our response, then its messages."""
 
     def __init__(self, owner: TcpPeerTransport) -> None:
         self._owner = owner
@@ -443,9 +443,9 @@ class _Incoming(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
         self._owner._incoming[self] = None
-        strangers = [incoming for incoming in self._owner._incoming if not incoming.sender]
-        for stranger in strangers[:-MAX_STRANGERS]:
-            stranger.close()
+        unauthenticated = [incoming for incoming in self._owner._incoming if not incoming.sender]
+        for oldest in unauthenticated[:-MAX_UNAUTHENTICATED]:
+            oldest.close()
         self._timer = asyncio.get_running_loop().call_later(self._owner.limits.handshake_s, self.close)
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -465,7 +465,7 @@ class _Incoming(asyncio.Protocol):
         self._owner.received_bytes[self.sender] += len(data)
         self._buffer += data
         try:
-            if not self._is_welcome and not self._greet():
+            if not self._is_welcome and not self._handshake():
                 return
             self._parse_messages()
         except ValueError as error:
@@ -475,7 +475,7 @@ class _Incoming(asyncio.Protocol):
             log.exception("closing the connection of member %x: its message caused an exception", self.sender)
             self.close()
 
-    def _greet(self) -> bool:
+    def _handshake(self) -> bool:
         """Continues the handshake. Returns whether the other side has been accepted. Raises ValueError."""
         owner = self._owner
         if not self._hello:
@@ -488,7 +488,7 @@ class _Incoming(asyncio.Protocol):
         if not self._hello:
             return False
         if owner.secret is None:
-            return self._answer()
+            return self._respond()
         proof = self._take(NONCE_BYTES + PROOF_BYTES)
         if not proof:
             return False
@@ -496,7 +496,7 @@ class _Incoming(asyncio.Protocol):
         if not owner.secret.is_proof(proof[NONCE_BYTES:], DIALER, self._hello, self._challenge, self._nonce):
             self._reject("the secrets differ: --peer-secret-file must name the same bytes for all members")
             return False
-        return self._answer()
+        return self._respond()
 
     def _take(self, size: int) -> bytes:
         """Removes and returns the next bytes, or b"" if they have not all arrived."""
@@ -506,7 +506,7 @@ class _Incoming(asyncio.Protocol):
         del self._buffer[:size]
         return taken
 
-    def _answer(self) -> bool:
+    def _respond(self) -> bool:
         """The other side is authenticated, if there is a secret. Returns whether it is accepted."""
         owner = self._owner
         if self._hello == encode_join():
@@ -537,23 +537,25 @@ class _Incoming(asyncio.Protocol):
     def _reject(self, text: str, *, is_final: bool = True, is_proved: bool = False) -> None:
         """is_proved: send a proof; only if this is the member that was called, otherwise the proof could be misused."""
         log.warning("rejected a peer: %s", text)
-        answer = encode_rejection(self._owner.incarnation, text, is_final=is_final)
-        self._write(self._proved(answer) if is_proved or self._owner.secret is None else answer + bytes(PROOF_BYTES))
+        response = encode_rejection(self._owner.incarnation, text, is_final=is_final)
+        self._write(
+            self._proved(response) if is_proved or self._owner.secret is None else response + bytes(PROOF_BYTES)
+        )
         self.close()
 
-    def _proved(self, answer: bytes) -> bytes:
-        """The answer, followed by this member's proof if there is a secret."""
+    def _proved(self, response: bytes) -> bytes:
+        """The response, followed by this member's proof if there is a secret."""
         secret = self._owner.secret
         if secret is None:
-            return answer
-        return answer + secret.prove(ACCEPTOR, self._hello, self._challenge, self._nonce, answer)
+            return response
+        return response + secret.prove(ACCEPTOR, self._hello, self._challenge, self._nonce, response)
 
     def _write(self, data: bytes) -> None:
         assert self._transport is not None
         self._transport.write(data)
 
-    def _answer_ping(self) -> None:
-        """Does nothing if the other side does not read the answers."""
+    def _send_pong(self) -> None:
+        """Does nothing if the other side does not read the PONGs."""
         assert self._transport is not None
         if not self._transport.get_write_buffer_size():
             self._transport.write(PONG)
@@ -567,7 +569,7 @@ class _Incoming(asyncio.Protocol):
                 raise ValueError(f"a message of {length} bytes")
             end = at + LENGTH.size + length
             if not length:
-                self._answer_ping()
+                self._send_pong()
                 at = end
                 continue
             if end > len(buffer):

@@ -1,11 +1,11 @@
-"""Starts child processes that end when their parent ends, even if it is killed with SIGKILL.
+"""Starts child processes that exit with their parent, even if it is killed with SIGKILL.
 
     parent   runs Popen(child_command("kvcluster", "serve", …), stdin=PIPE) and keeps the pipe open
         child    runs the module and reads the pipe in a thread ──end of file: the parent is gone──▶ SIGTERM ──GRACE_S──▶ exit
         code 1
 
-Every system closes a pipe when the process that holds it ends. If the parent forks without closing its files (multiprocessing's
-"fork"), the forked processes hold the pipe too, and the child ends after the last of them.
+Every system closes a pipe when the process that holds it exits. If the parent forks without closing its files (multiprocessing's
+"fork"), the forked processes hold the pipe too, and the child exits after the last of them.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ import threading
 import time
 
 GRACE_S = 5.0
-"""Time for an orderly end after SIGTERM."""
+"""The grace period after SIGTERM."""
 
 
 def child_command(module: str, *arguments: str) -> list[str]:
-    """The command `python -m module arguments`, ending with its parent. Start it with a pipe as standard input."""
+    """Returns the command `python -m module arguments`, which exits with its parent. Start it with a pipe as stdin."""
     return [sys.executable, "-m", "kvcluster.process.child", module, *arguments]
 
 
-def end_with_stdin() -> None:
-    """Ends this process once its standard input is closed, as it is when the program at the other end of the pipe ends."""
+def exit_with_stdin() -> None:
+    """Terminates this process once its stdin is closed, as it is when the process at the other end of the pipe exits."""
 
     def wait() -> None:
         while os.read(0, 4096):
@@ -40,6 +40,6 @@ def end_with_stdin() -> None:
 
 
 if __name__ == "__main__":
-    end_with_stdin()
+    exit_with_stdin()
     del sys.argv[0]
     runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

@@ -1,4 +1,4 @@
-"""Ends a process quickly even if it holds much memory."""
+"""Exits a process quickly even if it has a large heap."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Returns free memory to the system.
+"""Returns free memory to the operating system with glibc's malloc_trim.
 
 The memory allocator of glibc keeps what was freed between blocks that are still in use. Without this module, a server that has
-dropped a gigabyte of old versions would need that gigabyte until it ends. Returning it takes 0.1 ms for each megabyte, and the
+dropped a gigabyte of old versions would need that gigabyte until it exits. Returning it takes 0.1 ms for each megabyte, and the
 process waits for that long. So a shrinking store returns its memory in steps.
 
-Python's own allocator, for blocks of up to 512 bytes, returns only megabytes in which nothing is in use. Nobody can change that.
+Python's own allocator, for blocks of up to 512 bytes, returns only megabytes in which nothing is in use. That is not tunable.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from functools import cache
 from typing import Final
 
 STEP_BYTES: Final = 16 << 20
-"""A store returns memory each time it has shrunk by so much."""
+"""A store returns memory each time it has shrunk by this much."""
 
 
 @cache
@@ -35,8 +35,8 @@ def return_free_memory() -> None:
     _find_trim()(0)
 
 
-class Shrinking:
-    """Returns the memory that a shrinking store frees. `observe` is to be called often, with the store's size."""
+class MemoryTrimmer:
+    """Returns the memory that a shrinking store frees. Call `observe` often, with the store's size."""
 
     __slots__ = ("_largest_bytes",)
 

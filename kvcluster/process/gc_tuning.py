@@ -1,4 +1,4 @@
-"""Configures Python's garbage collector so that it does not pause a server with millions of records.
+"""Tunes Python's garbage collector to avoid long GC pauses in a server with millions of records.
 
 A collection visits every tracked object of its generation. Records are such objects, live for hours, and are never part of a
 reference cycle: reference counting frees them. Visiting them costs 50 ns each, so a full collection of a million keys pauses for
@@ -30,8 +30,8 @@ Each collection also visits the objects of all requests that are being served, s
 less than half of this number, that server spends a tenth of its time on collections.
 """
 
-MOST_YOUNG_IN_PROGRAMS = 160_000
-"""How far that number rises while a store inside of another program grows. A whole cluster creates dozens of objects for each
+MAX_YOUNG_EMBEDDED = 160_000
+"""How far that number rises while an embedded store grows. A whole cluster creates dozens of objects for each
 record, and would spend a twelfth of its time on collections that find nothing. The price: while 10,000 pods start, a
 few pauses of 0.1 to 0.2 s."""
 LITTLE_GARBAGE = 1000
@@ -44,24 +44,28 @@ OLD = 30
 LONG_S = 0.002
 
 
-_running: list[Collector] = []
+_running: list[GcTuner] = []
 _before = gc.get_threshold()
 
 
-class Collector:
-    """See the module. clock: CPU time of the thread, because time spent waiting for a CPU says nothing about objects.
+class GcTuner:
+    """Sets the collector's thresholds, and freezes long-lived objects.
 
-    most_young: after each long collection that finds little garbage, twice as many objects may be young, up to so many.
+    Args:
+        clock: Returns the thread's CPU time, because time spent waiting for a CPU says nothing about objects.
+        freeze: Freezes all current objects.
+        max_young: The limit of the young generation's threshold, which doubles after each long collection that finds
+            little garbage.
     """
 
     def __init__(
         self,
         clock: Callable[[], float] = time.thread_time,
         freeze: Callable[[], object] = gc.freeze,
-        most_young: int = YOUNG,
+        max_young: int = YOUNG,
     ) -> None:
         self.freezes = 0
-        self._most_young = most_young
+        self._most_young = max_young
         self._clock = clock
         self._freeze = freeze
         self._began_s = 0.0

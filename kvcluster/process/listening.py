@@ -1,8 +1,9 @@
-"""Opens the sockets on which servers listen, allows as many as possible, and rejects pods at unix sockets."""
+"""Listening sockets: creates them, raises the open file limit, and keeps pods away from Unix sockets."""
 
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import os
 import re
 import socket
@@ -21,7 +22,7 @@ BACKLOG = 1024
 creates a server: each calls `listen` again, by default with 100."""
 UNSENT_BYTES = 128 * 1024
 """How much the kernel takes for each connection beyond what the network can carry at the moment. Without this limit, clients that
-do not read can use up all the memory that the machine has for TCP."""
+do not read can use up all the memory that the host has for TCP."""
 _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
 """The socket option. Python from conda-forge does not know its name."""
 
@@ -66,6 +67,14 @@ async def serve_tcp(
     )
 
 
+def is_loopback(host: str) -> bool:
+    """Whether a host name or an IP address is that of the loopback interface."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
 def is_unix_socket(listening: socket.socket) -> bool:
     return HAS_UNIX_SOCKETS and listening.family == socket.AF_UNIX
 
@@ -80,7 +89,7 @@ def open_files_limit() -> int:
 
 
 def allow_many_files() -> None:
-    """Raises the limit of open files as far as this user may, as Go programs do. The usual 1024 are too few for 1,000 clients."""
+    """Raises the soft limit of open files to the hard limit, as Go does. The usual 1024 are too few for 1,000 clients."""
     with suppress(ImportError, ValueError, OSError):  # Windows has no such limit
         import resource
 
@@ -89,9 +98,13 @@ def allow_many_files() -> None:
 
 
 class PeerCredFilter(asyncio.Protocol):
-    """The protocol of new connections to a unix socket that only this user's own programs may use. build: makes the real one.
+    """Aborts connections from pods to a Unix socket that only this user's own processes may use.
 
-    Pods without namespaces have the same user, but more filters for system calls than this process, which they cannot remove.
+    Pods without namespaces run as the same user, but have more seccomp filters than this process, and cannot remove
+    them. The peer's process is found with SO_PEERCRED.
+
+    Args:
+        build: Creates the real protocol.
     """
 
     def __init__(self, build: Callable[[], asyncio.BaseProtocol]) -> None:
@@ -112,13 +125,13 @@ def _is_pod(transport: asyncio.Transport) -> bool:
     with socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno())) as connection:
         (process,) = struct.unpack_from("i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     try:
-        return bool(process) and _count_filters(process) > _count_filters(os.getpid())  # 0: of another container
-    except OSError:  # it has ended, and may have left the connection to a child
+        return bool(process) and _count_filters(process) > _count_filters(os.getpid())  # 0: in another container
+    except OSError:  # it has exited, and may have left the connection to a child
         return True
 
 
 def _count_filters(process: int) -> int:
-    """The number of filters for system calls; 0 before Linux 5.9, which does not tell it."""
+    """Returns the number of seccomp filters of a process; 0 before Linux 5.9, which does not report it."""
     with open(f"/proc/{process}/status") as file:
         found = re.search(r"^Seccomp_filters:\s*(\d+)", file.read(), re.MULTILINE)
     return int(found[1]) if found else 0

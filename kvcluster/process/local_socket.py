@@ -1,6 +1,6 @@
-"""Sockets that have a path and accept only processes of this user.
+"""Unix sockets that accept only processes of this user, with a portable fallback.
 
-They are unix sockets where the system has them. Elsewhere the path is a private file with a port of 127.0.0.1 and a
+On systems without Unix sockets, the path is a private file with a port of 127.0.0.1 and a
 random token, which a client has to send first.
 """
 

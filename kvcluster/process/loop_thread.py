@@ -1,7 +1,7 @@
-"""An event loop in a thread of its own, and front ends that pass calls on to an object in that loop.
+"""An event loop in a background thread, and synchronous facades for objects in that loop.
 
 thread = LoopThread("etcd for tests")
-thread.run(cluster.start)                      # blocks until the coroutine has ended; callable from every other thread
+thread.run(cluster.start)                      # blocks until the coroutine returns; callable from every other thread
 await thread.run_from_loop(cluster.stop)       # the same from a coroutine of another event loop
 thread.stop()
 
@@ -22,7 +22,7 @@ from concurrent.futures import Future
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 
 from kvcluster.configuration.arguments import check_call
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -41,9 +41,13 @@ Inner = TypeVar("Inner", bound=Service)
 
 
 class LoopThread:
-    """A thread that runs an event loop. The first call starts it. loop_factory: creates the event loop.
+    """A daemon thread that runs an event loop. The first call starts it.
 
-    The thread ends with the program. It cannot be used in a process that was forked after its start.
+    It cannot be used in a process that was forked after its start.
+
+    Args:
+        name: The name of the thread, which also appears in error messages.
+        loop_factory: Creates the event loop.
     """
 
     def __init__(
@@ -95,7 +99,7 @@ class LoopThread:
         return outcome
 
     def run(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        """Calls it in the loop and waits for the result. An interrupt (Ctrl-C) cancels the call.
+        """Calls a function in the loop and waits for the result. An interrupt (Ctrl-C) cancels the call.
 
         Raises what the call raises, and RuntimeError in the loop's own thread, which would wait for itself.
         """
@@ -113,11 +117,11 @@ class LoopThread:
             raise
 
     async def run_from_loop(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        """Calls it in the loop; the caller's event loop goes on meanwhile."""
+        """Calls a function in the loop and awaits its result, without blocking the caller's event loop."""
         return await asyncio.wrap_future(self.submit(function, *arguments, **options))
 
     def stop(self) -> None:
-        """Cancels what still runs in the loop and ends the thread. Safe to call twice and after a fork."""
+        """Cancels what still runs in the loop and stops the thread. Safe to call twice and after a fork."""
         if not self.is_running or self.loop is None or self._thread is None:
             return
         self.submit(_cancel_others).result()
@@ -127,7 +131,7 @@ class LoopThread:
 
 
 def _pass_on(outcome: Future[Any], task: asyncio.Task[Any]) -> None:
-    """Gives the result or the error of a task to those who wait for it in other threads."""
+    """Passes the result or the exception of a task to the future that other threads wait for."""
     if task.cancelled():
         outcome.cancel()
     if not outcome.set_running_or_notify_cancel():
@@ -142,12 +146,12 @@ def _pass_on(outcome: Future[Any], task: asyncio.Task[Any]) -> None:
 async def _cancel_others() -> None:
     loop = asyncio.get_running_loop()
     others = [task for task in asyncio.all_tasks(loop) if task is not asyncio.current_task()]
-    await end_tasks(others)
+    await cancel_tasks(others)
     await loop.shutdown_asyncgens()
     await loop.shutdown_default_executor()
 
 
-class Caller:
+class LoopCaller:
     """Calls the methods of an object in the event loop of a thread, and waits for the results. `blocking` creates them."""
 
     _thread: LoopThread
@@ -157,13 +161,13 @@ class Caller:
         return self._convert(function, self._thread.run(function, *arguments, **options))
 
     def _convert(self, function: Callable[..., Any], result: Any) -> Any:
-        """A result whose own methods must be called in the loop, too, gets a Handle."""
+        """Wraps a result in a Handle if its own methods must be called in the loop too."""
         handle = getattr(function, "handle", None)
         return result if handle is None else handle(self._thread, result)
 
 
-class SyncFacade(Caller, Generic[Inner]):
-    """Base class for blocking front ends: passes calls on to `inner`, which runs in the event loop of a thread.
+class SyncFacade(LoopCaller, Generic[Inner]):
+    """Base class for blocking facades: passes calls on to `inner`, which runs in the event loop of a thread.
 
     `with` or `async with` starts and stops both.
     """
@@ -179,9 +183,12 @@ class SyncFacade(Caller, Generic[Inner]):
         await self._inner.start()
 
     def start(self) -> None:
-        """Starts it and waits until it is ready. Raises RuntimeError if it was started before.
+        """Starts the cluster and waits until it is ready.
 
         If the start fails or is interrupted (Ctrl-C), everything is stopped again.
+
+        Raises:
+            RuntimeError: It was started before.
         """
         self._claim()
         try:
@@ -191,7 +198,7 @@ class SyncFacade(Caller, Generic[Inner]):
             raise
 
     def stop(self) -> None:
-        """Stops it. Does nothing if it is not running, and in a process that was forked after its start."""
+        """Stops the cluster. Does nothing if it is not running, or in a process that was forked after its start."""
         if self._thread.is_running:
             try:
                 self._thread.run(self._inner.stop)
@@ -232,10 +239,10 @@ class SyncFacade(Caller, Generic[Inner]):
         await asyncio.to_thread(self.stop)
 
 
-class AwaitableFrontEnd(SyncFacade[Any]):
-    """The same front end for coroutines: `await cluster.aio.wait(…)` leaves the caller's event loop free.
+class AsyncFacade(SyncFacade[Any]):
+    """The same facade for coroutines: `await cluster.aio.wait(…)` leaves the caller's event loop free.
 
-    class AwaitableCluster(AwaitableFrontEnd, Cluster): ...
+    class AwaitableCluster(AsyncFacade, Cluster): ...
     """
 
     def __init__(self, front: SyncFacade[Any]) -> None:
@@ -246,8 +253,8 @@ class AwaitableFrontEnd(SyncFacade[Any]):
         return self._convert(function, await self._thread.run_from_loop(function, *arguments, **options))
 
 
-class Handle(Caller):
-    """Blocking front end of an object in the loop, such as a rule or a node. Coroutines block too; `with` works."""
+class Handle(LoopCaller):
+    """Blocking facade of an object in the loop, such as a rule or a node. Coroutines block too; `with` works."""
 
     def __init__(self, thread: LoopThread, inner: Any) -> None:
         self._thread = thread
@@ -267,31 +274,33 @@ class Handle(Caller):
         return repr(self._inner)
 
 
-class Method(Protocol[P, Result]):
+class BlockingMethod(Protocol[P, Result]):
     """What type checkers see of a method that `blocking` has created: it blocks, or can be awaited."""
 
     @overload
-    def __get__(self, instance: AwaitableFrontEnd, owner: Any) -> Callable[P, Coroutine[Any, Any, Result]]: ...
+    def __get__(self, instance: AsyncFacade, owner: Any) -> Callable[P, Coroutine[Any, Any, Result]]: ...
     @overload
-    def __get__(self, instance: Caller, owner: Any) -> Callable[P, Result]: ...
+    def __get__(self, instance: LoopCaller, owner: Any) -> Callable[P, Result]: ...
 
 
 H = TypeVar("H", bound=Handle)
 
 
 @overload
-def blocking(method: Callable[Concatenate[Any, P], Any], of: str = "", *, handle: type[H]) -> Method[P, H]: ...
+def blocking(method: Callable[Concatenate[Any, P], Any], of: str = "", *, handle: type[H]) -> BlockingMethod[P, H]: ...
 @overload
-def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], of: str = "") -> Method[P, R]: ...
+def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], of: str = "") -> BlockingMethod[P, R]: ...
 @overload
-def blocking(method: Callable[Concatenate[Any, P], R], of: str = "") -> Method[P, R]: ...
+def blocking(method: Callable[Concatenate[Any, P], R], of: str = "") -> BlockingMethod[P, R]: ...
 def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] | None = None) -> Any:
-    """Creates a method of a front end that calls `method` of the inner object in its loop and waits for the result.
+    """Creates a facade method that calls `method` of the inner object in its loop and waits for the result.
 
     If the class of the object overrides the method, the override is called.
 
-    of: the attribute of the inner object that has the method, such as "traffic.faults". handle: for a result whose own methods
-    must be called in the loop, too.
+    Args:
+        method: The method to wrap.
+        of: The dotted path of the inner object's attribute that has the method.
+        handle: The wrapper for a result whose own methods must be called in the loop too.
     """
     find = operator.attrgetter(of) if of else None
 
@@ -300,7 +309,7 @@ def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] |
         return _bind(method, find(inner) if find else inner)(*arguments, **options)
 
     @functools.wraps(method)
-    def call(self: Caller, *arguments: Any, **options: Any) -> Any:
+    def call(self: LoopCaller, *arguments: Any, **options: Any) -> Any:
         return self._call(in_loop, self._inner, *arguments, **options)
 
     in_loop.handle = handle  # type: ignore[attr-defined]

@@ -1,12 +1,12 @@
-"""Files and temporary directories that only this user may read, and the list of them.
+"""Private files and temporary directories for secrets, and the list of paths that are hidden from pods.
 
-Everything that writes secrets to a file does it here. The directories are removed even if the process that created them was killed.
+Everything that writes secrets to a file does it here. The directories are removed even if their process was killed.
 
-Programs in pods have the permissions of their user, so nodes hide what is on the list from them. It contains:
+Processes in pods have the permissions of this user, so nodes hide the listed paths from them. The list contains:
 
-    all files that are written here           added by `open_private_file`
-    all temporary directories                     they are in one directory, so that those of later programs are hidden, too
-    data directories, sockets, files of users     added by `keep_private`
+    all files that are written here          added by `open_private_file`
+    all temporary directories                they share one parent, so those of later processes are hidden too
+    data directories, sockets, user files    added by `keep_private`
 """
 
 from __future__ import annotations
@@ -30,23 +30,29 @@ from typing import BinaryIO
 from kvcluster.process.file_locks import HAS_FLOCK, flock
 
 PARENT = "kvcluster-{}~"
-"""The directory with all temporary directories of a user. Its name is short, because the path of a unix socket may have only 103 bytes.
-The tilde distinguishes it from directories of users, such as a data directory named kvcluster-data."""
+"""The parent of all temporary directories of a user.
+
+Its name is short, because the path of a Unix socket may have only 103 bytes. The tilde distinguishes it from
+directories that users create, such as a data directory named kvcluster-data.
+"""
 DRAFT = ".kvcluster-draft"
-"""End of the names of files that are not complete yet. No user would choose it, because old ones are removed."""
+"""The suffix of files that are still being written. No user would choose it, which matters because old ones are
+removed.
+"""
 NEW_S = 5.0
 """Younger files and directories are not removed: the process that creates one may not have locked it yet."""
 LISTED_S = 60.0
 """How long a path stays on the list although there is no such file: a cluster that is starting may write it later."""
 
 _LIST = "private"
-"""Directory with a link for each path on the list. It is lost when the machine starts again, so programs also add what they read."""
+"""The directory with a symlink for each listed path. It is lost on reboot, so processes also add the paths they read.
+"""
 
 
 def keep_private(path: str | Path) -> None:
-    """Adds a file or directory to the list. Call it before something secret is in there."""
+    """Adds a file or directory to the list of hidden paths. Call it before it contains a secret."""
     path = os.path.abspath(path)
-    if sys.platform != "linux":  # there are no nodes that run programs
+    if sys.platform != "linux":  # only nodes on Linux run real processes
         return
     with suppress(OSError):  # where nobody can write temporary files, no nodes run either
         directory = _temporary_dir()
@@ -61,7 +67,7 @@ def keep_private(path: str | Path) -> None:
 
 
 def private_paths() -> list[str]:
-    """The list, as absolute paths, without those in others. There may be nothing at some of them."""
+    """Returns the hidden paths as absolute paths, without those inside other ones. Some may not exist."""
     directory = _temporary_dir()
     found = [str(directory)]
     for entry in os.scandir(directory / _LIST) if (directory / _LIST).exists() else ():
@@ -79,7 +85,7 @@ def private_paths() -> list[str]:
 
 
 def _temporary_dir() -> Path:
-    """Contains all temporary directories of this user. Raises PermissionError if others could change it."""
+    """Returns the parent of this user's temporary directories. Raises PermissionError if others could change it."""
     user = os.geteuid() if hasattr(os, "geteuid") else None
     directory = Path(tempfile.gettempdir(), PARENT.format("" if user is None else user))
     directory.mkdir(mode=0o700, exist_ok=True)
@@ -92,16 +98,16 @@ def _temporary_dir() -> Path:
 
 
 def drafts_of(path: Path) -> list[Path]:
-    """Where private files are written before they replace `path`. A process that is killed may leave one behind."""
+    """Returns the temporary files that are written to replace `path`. A killed process may leave one behind."""
     return list(path.parent.glob(f".{glob.escape(path.name)}.*{DRAFT}"))
 
 
 @contextmanager
 def open_private_file(path: Path) -> Iterator[BinaryIO]:
-    """Creates a file that only this user may read, with mode 0600 from its first byte, to write and read.
+    """Atomically creates or replaces a file, with mode 0600 from its first byte. Yields it for writing and reading.
 
-    Others see the old file until the new one is complete. If the block raises an error, the old one stays. If several programs
-    write the same file, it has what the last one has written.
+    Others see the old file until the new one is complete. If the block raises, the old one stays. If several processes
+    write the same file, the last writer wins.
     """
     keep_private(path)
     for abandoned in drafts_of(path):
@@ -127,10 +133,10 @@ def write_private_file(path: Path, data: bytes | str) -> None:
 
 
 class PrivateDir:
-    """A temporary directory; `with` returns its path. It ends with `cleanup`, at the latest with this process.
+    """A private temporary directory; `with` returns its path. It is removed by `cleanup`, or when the process exits.
 
-    Directories of killed processes are removed, too. A process locks its directories, and the system releases the locks when the process
-    ends. Windows has no such locks, so directories of killed processes stay there.
+    Directories of killed processes are removed too: a process locks its directories, and the system releases the locks
+    when it exits. Windows has no such locks, so those directories stay there.
     """
 
     def __init__(self) -> None:
@@ -142,7 +148,7 @@ class PrivateDir:
                         _remove_abandoned(Path(entry.path))
                 self.name = tempfile.mkdtemp(prefix="", dir=parent)
                 break
-        self._end = weakref.finalize(self, _end_dir, self.name, try_lock(self.name))
+        self._end = weakref.finalize(self, _release_dir, self.name, try_lock(self.name))
 
     def __enter__(self) -> str:
         return self.name
@@ -155,7 +161,7 @@ class PrivateDir:
         self._end()
 
 
-def _end_dir(path: str, lock: int | None) -> None:
+def _release_dir(path: str, lock: int | None) -> None:
     remove_dir(path)
     if lock is not None:
         os.close(lock)
@@ -164,11 +170,11 @@ def _end_dir(path: str, lock: int | None) -> None:
 
 
 def remove_dir(path: str | Path) -> bool:
-    """Removes a directory that may contain files of other programs, such as pods. Returns False if some of it cannot be removed.
+    """Removes a directory that may contain files of other processes, such as pods. Returns whether all of it is gone.
 
-    Mounts in it are unmounted, so that their contents stay. If that is impossible, nothing is removed.
-    Programs may have made directories read-only, and links to files of the user in them. The permissions of those do not change, as
-    they did by `tempfile.TemporaryDirectory` before Python 3.11.8 and 3.12.1.
+    Mounts in it are unmounted, so that their contents stay. If that is impossible, nothing is removed. Pods may have
+    made directories read-only, and put symlinks to the user's files in them. The permissions of those files do not
+    change, as they did with `tempfile.TemporaryDirectory` before Python 3.11.8 and 3.12.1.
     """
     mounts = _find_mounts(os.path.realpath(path))
     if mounts and subprocess.run(["umount", "--lazy", *mounts[::-1]], capture_output=True).returncode:
@@ -196,7 +202,7 @@ def _find_mounts(directory: str) -> list[bytes]:
 def try_lock(path: str | Path) -> int | None:
     """A descriptor that holds the lock of a file or directory until it is closed; None if another process has the lock.
 
-    The system closes it when this process ends. Raises OSError if the path does not exist, or is a link.
+    The system closes it when this process exits. Raises OSError if the path does not exist, or is a link.
     """
     if not HAS_FLOCK:
         return None

@@ -1,4 +1,4 @@
-"""Tasks in the background, which their owner ends together."""
+"""Background asyncio tasks that their owner cancels together."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class Tasks(set[asyncio.Task[Any]]):
-    """The tasks that have not ended. An event loop alone may forget a task before its end."""
+    """Strong references to running tasks. The event loop holds only weak ones, so a task could be garbage collected."""
 
     def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work)
@@ -19,8 +19,8 @@ class Tasks(set[asyncio.Task[Any]]):
         return task
 
 
-async def end_tasks(tasks: Iterable[asyncio.Future[Any]]) -> None:
-    """Cancels tasks, and returns when all have ended. Their errors are ignored."""
+async def cancel_tasks(tasks: Iterable[asyncio.Future[Any]]) -> None:
+    """Cancels tasks and waits for all of them. Their exceptions are ignored."""
     ending = list(tasks)
     for task in ending:
         task.cancel()

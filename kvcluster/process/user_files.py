@@ -1,6 +1,6 @@
-"""Reads files that users name, or that lie in a directory that they name.
+"""Reads files at user-supplied paths without blocking on a named pipe.
 
-Opening a named pipe waits for a writer, and signals do not end that: a program would hang for ever.
+Opening a named pipe waits for a writer, and signals do not interrupt that, so the process would hang forever.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 _NONBLOCK = getattr(os, "O_NONBLOCK", 0)
 _OTHERS = (os.devnull, "/dev/stdin", "/dev/fd/", "/proc/self/fd/")
-"""What is no file but can be read at once, or belongs to this process already, such as `<(command)` of a shell."""
+"""Paths that are not regular files but are safe to read, such as a shell's `<(command)`, which is already open."""
 
 
 def open_file(path: str | Path) -> BinaryIO:
@@ -34,11 +34,11 @@ def open_file(path: str | Path) -> BinaryIO:
 
 
 def read_file(path: str | Path) -> bytes:
-    """The content of a file. Raises the same errors."""
+    """Returns the content of a regular file. Raises OSError, like `open_file`."""
     with open_file(path) as file:
         return file.read()
 
 
 def read_text_file(path: str | Path) -> str:
-    """The text of a file in UTF-8. Raises UnicodeDecodeError, too."""
+    """Returns the content of a UTF-8 file. Raises OSError or UnicodeDecodeError."""
     return read_file(path).decode()

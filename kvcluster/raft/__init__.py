@@ -1,9 +1,9 @@
 """The Raft consensus algorithm: takes messages and ticks, returns entries to persist and messages to send.
 
-It has no clock, sockets, threads or dependencies, and can be used without the rest of this project. Rules are from "In Search of
-an Understandable Consensus Algorithm" (Ongaro, Ousterhout 2014; "Raft" in comments) and Ongaro's thesis ("Raft thesis"), with
-refinements of etcd's raft library: pre-vote, check quorum, conflict hints, flow control by progress states, reads confirmed by
-rounds of heartbeats.
+It has no clock, sockets, threads or dependencies, and can be used without the rest of this project. Rules are from "In
+Search of an Understandable Consensus Algorithm" (Ongaro, Ousterhout 2014; "Raft" in comments) and Ongaro's thesis
+("Raft thesis"), with the refinements of etcd's Raft library: PreVote, CheckQuorum, conflict hints, flow control by
+progress states, and ReadIndex. Upstream: go.etcd.io/raft.
 
     storage = MemoryStorage(voters=[1])
     node = RawNode(Config(id=1, storage=storage, seed=7))
@@ -11,12 +11,12 @@ rounds of heartbeats.
     node.propose([b"hello"])
     while node.has_ready():
         ready = node.ready()
-        storage.append(ready.entries)              # rawnode.py tells what the caller must do
+        storage.append(ready.entries)              # rawnode.py lists what the caller must do
         node.advance(ready)
 
-Where to read: types (records), rawnode (the interface), raft (the state), step (terms), then one role after the other: follower,
-candidate, leader with replication and reads. quorum, inflights, progress, tracker, readonly, log, unstable and storage each
-contain one independent concept.
+Reading order: types (records), rawnode (the interface), raft (the state), step (terms), then one role after the other:
+follower, candidate, leader with replication and reads. quorum, inflights, progress, tracker, readonly, log, unstable
+and storage each contain one independent concept.
 """
 
 from kvcluster.raft.codec import decode_message, decode_snapshot, encode_message, encode_snapshot
@@ -32,7 +32,7 @@ from kvcluster.raft.errors import (
 from kvcluster.raft.prng import Prng
 from kvcluster.raft.progress import ProgressState
 from kvcluster.raft.raft import Config
-from kvcluster.raft.rawnode import RawNode, Ready
+from kvcluster.raft.rawnode import RawNode, Ready, Status
 from kvcluster.raft.sanity import check_message
 from kvcluster.raft.storage import LogStorage, MemoryStorage
 from kvcluster.raft.types import (
@@ -43,6 +43,7 @@ from kvcluster.raft.types import (
     HardState,
     Message,
     MessageType,
+    ReadState,
     Role,
     Snapshot,
     SnapshotData,
@@ -50,3 +51,40 @@ from kvcluster.raft.types import (
     chunks_of,
     payload_size,
 )
+
+__all__ = [
+    "ConfState",
+    "Config",
+    "Entry",
+    "EntryType",
+    "HardState",
+    "LogCompacted",
+    "LogLost",
+    "LogStorage",
+    "LogUnavailable",
+    "MemoryStorage",
+    "Message",
+    "MessageType",
+    "NO_MEMBER",
+    "Prng",
+    "ProgressState",
+    "ProposalDropped",
+    "RawNode",
+    "ReadState",
+    "Ready",
+    "Role",
+    "Snapshot",
+    "SnapshotData",
+    "SnapshotUnavailable",
+    "Status",
+    "StepRejected",
+    "build_conf_state",
+    "build_entries",
+    "check_message",
+    "chunks_of",
+    "decode_message",
+    "decode_snapshot",
+    "encode_message",
+    "encode_snapshot",
+    "payload_size",
+]

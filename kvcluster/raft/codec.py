@@ -6,7 +6,7 @@
     snapshot  index u64, term u64, voters u32, learners u32, data length u64; ids u64 each; data
 
 The transport marks where a message ends in a stream. The bytes must match exactly; anything else raises ValueError, so that data
-from other programs is never taken for a message.
+of another protocol is never taken for a message.
 """
 
 from __future__ import annotations
@@ -30,7 +30,11 @@ _ENTRY_TYPES: Final = {int(type): int(type) for type in EntryType}
 
 
 def encode_message(m: Message) -> bytes:
-    """Raises ValueError for a field that does not fit (a negative index, 4 GiB of data)."""
+    """Encodes a message for the transport.
+
+    Raises:
+        ValueError: A field does not fit, such as a negative index or 4 GiB of data.
+    """
     flags = (_REJECT if m.reject else 0) | (_HAS_SNAPSHOT if m.snapshot is not None else 0)
     try:
         parts = [
@@ -61,7 +65,7 @@ def encode_message(m: Message) -> bytes:
 
 
 def encode_snapshot(snapshot: Snapshot) -> list[bytes]:
-    """The snapshot as chunks, without copying its data."""
+    """Encodes a snapshot as a list of chunks, without copying its data."""
     voters, learners = snapshot.conf_state
     ids = Struct(f"<{len(voters) + len(learners)}Q").pack(*voters, *learners)
     head = _SNAPSHOT.pack(snapshot.index, snapshot.term, len(voters), len(learners), snapshot.size_bytes)
@@ -69,7 +73,11 @@ def encode_snapshot(snapshot: Snapshot) -> list[bytes]:
 
 
 def decode_message(data: bytes | memoryview) -> Message:
-    """Raises ValueError for anything that encode_message does not produce."""
+    """Decodes a message that was received from the transport.
+
+    Raises:
+        ValueError: The bytes are not what `encode_message` produces.
+    """
     data = bytes(data)
     try:
         (version, type_number, flags, to, sender, term, log_term, index, commit, reject_hint, context_size, count) = (
@@ -116,7 +124,15 @@ def _decode_entry(data: bytes, at: int) -> tuple[Entry, int]:
 
 
 def decode_snapshot(data: bytes, at: int = 0) -> Snapshot:
-    """Reads from `at` what encode_snapshot wrote. Raises ValueError."""
+    """Decodes the joined chunks of `encode_snapshot`.
+
+    Args:
+        data: The bytes that contain the snapshot.
+        at: The offset at which the snapshot begins.
+
+    Raises:
+        ValueError: The bytes are not a valid snapshot.
+    """
     snapshot, end = _decode_snapshot_at(data, at)
     if end != len(data):
         raise ValueError(f"{len(data) - end} bytes are left over after a snapshot")

@@ -1,8 +1,9 @@
-"""Changes the members of the group, one at a time (Raft thesis 4.1).
+"""Configuration changes, one member at a time (Raft thesis 4.1).
 
-The group begins with the voters in the first storage, or those of a snapshot. A change is an entry of type CONF_CHANGE. A leader
-has at most one in progress, and each changes one member, so that any majority of the old configuration overlaps any majority of
-the new one. It takes effect when it is applied: the caller then calls `RawNode.apply_conf_change` with the new configuration.
+The group begins with the voters in the first storage, or those of a snapshot. A change is an entry of type CONF_CHANGE.
+A leader has at most one in progress, and each changes one member, so that any quorum of the old configuration overlaps
+any quorum of the new one. It takes effect when it is applied: the caller then calls `RawNode.apply_conf_change` with
+the new configuration.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from kvcluster.raft.types import CANDIDATE, LEADER, NO_MEMBER, PRE_CANDIDATE, Co
 
 
 def apply_conf_state(raft: Raft, conf_state: ConfState) -> None:
-    """Activates a configuration. A leader that is not a voter in it steps down; otherwise it goes on with the new majority.
+    """Activates a configuration. A leader that is not a voter in it steps down; otherwise it continues with the new quorum.
 
     New members count as recently active, so that a leader does not lose its quorum before they have sent a message.
     """

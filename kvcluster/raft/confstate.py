@@ -8,7 +8,15 @@ from kvcluster.raft.types import NO_MEMBER, ConfState
 
 
 def build_conf_state(voters: Iterable[int], learners: Iterable[int] = ()) -> ConfState:
-    """Returns a sorted configuration. Raises ValueError if there is no voter, for an invalid id, or for a duplicate one."""
+    """Builds a validated configuration with sorted IDs.
+
+    Args:
+        voters: The IDs of the voting members.
+        learners: The IDs of the members that receive the log but do not vote.
+
+    Raises:
+        ValueError: There is no voter, or an ID is invalid or occurs twice.
+    """
     voters = tuple(sorted(voters))
     learners = tuple(sorted(learners))
     if not voters:

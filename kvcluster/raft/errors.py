@@ -1,4 +1,4 @@
-"""The errors of this package. Whatever raises them has changed nothing.
+"""The errors of the Raft package. A method that raises one of them has changed nothing.
 
 They are independent of kvcluster.errors, so that the package can be used alone; the member translates them.
 """
@@ -15,13 +15,14 @@ class ProposalDropped(RaftError):
 
 
 class StepRejected(RaftError):
-    """A message that no correct member would send to this one; the text says why."""
+    """No correct member would send the received message to this one. The error message says why."""
 
 
 class LogLost(StepRejected):
-    """A message that proves that some member has lost entries or votes which it had stored. The text says what was noticed.
+    """A received message proves that some member has lost persisted entries or votes.
 
-    This member must stop: what it answers may differ from what the others answer.
+    The error message says what was noticed. This member must stop, because its responses may differ from those of the
+    others.
     """
 
 
@@ -34,4 +35,4 @@ class LogUnavailable(RaftError):
 
 
 class SnapshotUnavailable(RaftError):
-    """The storage has no snapshot to return now; the caller asks again later."""
+    """The storage has no snapshot to return now; the caller retries later."""

@@ -1,6 +1,6 @@
-"""How a follower handles messages. Its answers tell the leader how far its log matches.
+"""The follower role: handles appends, heartbeats and snapshots, and tells the leader how far its log matches.
 
-An answer is true only after the caller has persisted the Ready that contains it (rawnode.py).
+A response is true only after the caller has persisted the Ready that contains it (rawnode.py).
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def step_follower(raft: Raft, m: Message) -> None:
         raft.read_states.append(ReadState(m.index, m.context))
     elif type is TRANSFER_LEADER and raft.leader != NO_MEMBER:
         raft.outbox.append(m._replace(to=raft.leader, sender=raft.id))
-    # READ_INDEX is not forwarded, because the answer would come here and not to the sender, which repeats its request in time.
+    # READ_INDEX is not forwarded, because the response would come here and not to the sender, which retries in time.
 
 
 def follow(raft: Raft, leader: int) -> None:
@@ -79,7 +79,7 @@ def handle_heartbeat(raft: Raft, m: Message) -> None:
 
 
 def handle_snapshot(raft: Raft, m: Message) -> None:
-    """Answers like an append: with the index up to which this log now matches the leader's."""
+    """Responds as to an append: with the index up to which this log now matches the leader's."""
     follow(raft, m.sender)
     snapshot = m.snapshot
     if snapshot is not None and _try_restore(raft, snapshot):

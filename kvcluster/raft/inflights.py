@@ -2,7 +2,7 @@
 
 Each message is represented by the index of its last entry. Acknowledgements are cumulative, so the window is a queue. Its limit
 prevents a slow member from filling the leader's memory and the network with copies of the log (messages ×
-Config.max_message_size_bytes).
+Config.max_message_size_bytes). Upstream: tracker/inflights.go.
 """
 
 from __future__ import annotations

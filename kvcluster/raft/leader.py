@@ -1,4 +1,4 @@
-"""How a leader handles ticks and messages. Replication of its log is in replication.py, reads are in reads.py."""
+"""The leader role: handles ticks and messages. Log replication is in replication.py, ReadIndex in reads.py."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def become_leader(raft: Raft) -> None:
     raft.role = LEADER
     raft.leader = raft.id
     raft.tracker.progress[raft.id].become_replicate()
-    raft.pending_conf_index = raft.log.last_index()  # the entries not applied yet may contain a change of members
+    raft.pending_conf_index = raft.log.last_index()  # the entries not applied yet may contain a configuration change
     replication.append_data(raft, [b""])
 
 
 def tick_leader(raft: Raft) -> None:
     """Sends heartbeats, and checks the quorum once per election timeout.
 
-    Check quorum (Raft thesis 6.2): a leader that does not hear from a majority steps down, so that its clients use another
+    Check quorum (Raft thesis 6.2): a leader that does not hear from a quorum steps down, so that its clients use another
     member. A transfer that has not succeeded within an election timeout is cancelled, and proposals are accepted again.
     """
     config = raft.config
@@ -89,7 +89,7 @@ def propose(raft: Raft, datas: Sequence[bytes]) -> None:
 def propose_conf_change(raft: Raft, data: bytes) -> None:
     """Raises ProposalDropped while another change is in progress (Raft thesis 4.1), and like `propose`."""
     if raft.pending_conf_index > raft.log.applied:
-        raise ProposalDropped("another change of members is in progress")
+        raise ProposalDropped("another configuration change is in progress")
     if raft.transferee != NO_MEMBER:
         raise ProposalDropped(f"leadership is being transferred to member {raft.transferee}")
     replication.append_data(raft, [data], EntryType.CONF_CHANGE)
@@ -117,16 +117,16 @@ def report_unreachable(raft: Raft, id: int) -> None:
 
 
 def report_reachable(raft: Raft, id: int) -> None:
-    """The caller can deliver to `id` again: sends a heartbeat at once, whose answer shows what `id` lacks."""
+    """The caller can deliver to `id` again: sends a heartbeat at once, whose response shows what `id` lacks."""
     if id in raft.tracker.progress:
         raft.heartbeat_due = True
 
 
 def report_snapshot(raft: Raft, id: int, ok: bool) -> None:
-    """The caller has delivered a snapshot to `id`, or failed to. The member's own answer decides in the end.
+    """The caller has delivered a snapshot to `id`, or failed to. The member's own response decides in the end.
 
     Failed: probes again from the last known position. Delivered: the member may still be installing it, so the next append waits
-    for the answer to a heartbeat.
+    for the response to a heartbeat.
     """
     progress = raft.tracker.progress.get(id)
     if progress is None or progress.state is not SNAPSHOT:

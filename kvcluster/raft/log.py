@@ -1,8 +1,8 @@
-"""The raft log: persisted entries in a LogStorage, newer ones in memory, and the committed and applied positions.
+"""The Raft log: persisted entries in a LogStorage, newer ones in memory, and the committed and applied positions.
 
     first_index … applied … committed … last_index
                   └ returned and       └ stored on     0 <= applied <= committed <= last_index
-                    reported applied     a majority
+                    reported applied     a quorum
 
 Conflicts between logs are resolved in follower.py and leader.py, and replication.py decides what is committed. Committed entries
 are never replaced; an append that tries to raises RuntimeError, because it means that one term had two leaders.

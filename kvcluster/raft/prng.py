@@ -13,7 +13,11 @@ _MASK: Final = (1 << 64) - 1
 
 
 class Prng:
-    """A sequence of numbers that depends only on its seed."""
+    """A deterministic pseudorandom number generator (SplitMix64). Do not use it for secrets.
+
+    Args:
+        seed: The only input. The same seed gives the same sequence.
+    """
 
     __slots__ = ("_state",)
 
@@ -21,7 +25,7 @@ class Prng:
         self._state = seed & _MASK
 
     def next(self) -> int:
-        """The next number in [0, 2**64)."""
+        """Returns the next number in [0, 2**64)."""
         self._state = (self._state + 0x9E3779B97F4A7C15) & _MASK
         z = self._state
         z = ((z ^ (z >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
@@ -29,7 +33,11 @@ class Prng:
         return z ^ (z >> 31)
 
     def below(self, bound: int) -> int:
-        """A number in [0, bound). The bias of the modulo is below bound / 2**64. Raises ValueError for bound < 1."""
+        """Returns a number in [0, bound). The modulo bias is below bound / 2**64.
+
+        Raises:
+            ValueError: The bound is less than 1.
+        """
         if bound < 1:
             raise ValueError(f"bound must be positive, not {bound}")
         return self.next() % bound

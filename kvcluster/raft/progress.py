@@ -1,4 +1,4 @@
-"""The leader's knowledge of another member's log, and the flow control for sending to it.
+"""The leader's view of a follower's log, and flow control for it. Upstream: tracker/progress.go.
 
     PROBE ──── an append was accepted ───▶ REPLICATE
       ▲ ◀── a reject, or unreachable ────────┘
@@ -6,8 +6,8 @@
       │ or acknowledged              SNAPSHOT ◀── (from either) the entries it needs are compacted
       └───────────────────────────────┘
 
-PROBE: it is unknown where its log differs from ours. One append is sent at a time, the next after an answer or a heartbeat
-response. REPLICATE: it follows. Appends are sent without waiting for answers (pipelining), and `next` advances when they are
+PROBE: it is unknown where its log differs from ours. One append is sent at a time, the next after an append or heartbeat
+response. REPLICATE: it follows. Appends are sent without waiting for responses (pipelining), and `next` advances when they are
 sent. SNAPSHOT: nothing is sent until the snapshot has arrived or is given up.
 
 Invariant: 0 <= match < next. The member has confirmed `match`, which never decreases within a leader's term; `next` is an
@@ -22,6 +22,8 @@ from kvcluster.raft.inflights import Inflights
 
 
 class ProgressState(IntEnum):
+    """How the leader replicates to a follower: one append at a time, pipelined, or by a snapshot."""
+
     PROBE = 0
     REPLICATE = 1
     SNAPSHOT = 2
@@ -52,8 +54,8 @@ class Progress:
         self.sent_commit = 0  # the newest commit index that an append has told it
         self.pending_snapshot = 0  # SNAPSHOT: the index of the snapshot that was sent
         self.snapshot_ticks = 0  # SNAPSHOT: ticks since then
-        self.recent_active = False  # whether it has answered since the last check of the quorum
-        self.probe_sent = False  # PROBE: whether an append is unanswered
+        self.recent_active = False  # whether it has responded since the last check of the quorum
+        self.probe_sent = False  # PROBE: whether an append is unacknowledged
         self.inflights = Inflights(max_inflight_messages)
 
     @property
@@ -103,7 +105,7 @@ class Progress:
             raise ValueError("no append may be sent while a snapshot is being sent")
 
     def try_update(self, index: int) -> bool:
-        """The member has everything up to `index`. Returns False if that was known (an outdated or repeated answer)."""
+        """The member has everything up to `index`. Returns False if that was known (an outdated or duplicate response)."""
         if index <= self.match:
             return False
         self.match = index
@@ -114,7 +116,7 @@ class Progress:
     def try_decrease(self, rejected: int, match_hint: int) -> bool:
         """The member rejected an append after `rejected`, and says that it may match up to `match_hint`.
 
-        Returns False for an outdated rejection: the network may repeat, delay and reorder messages.
+        Returns False for an outdated rejection: the network may duplicate, delay and reorder messages.
         """
         if self.state is REPLICATE:
             if rejected <= self.match:

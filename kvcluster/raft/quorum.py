@@ -1,4 +1,7 @@
-"""Computes majorities: what is committed, and who has won a vote. A group without voters never agrees on anything."""
+"""Majority quorums: the commit index and the result of a vote. Upstream: quorum/majority.go.
+
+A group without voters never agrees on anything.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ class VoteResult(IntEnum):
     WON = 2
 
 
-def majority(voters: int) -> int:
+def quorum_size(voters: int) -> int:
     """The number of voters that form a majority: 1 of 1, 2 of 2 and 3, 3 of 4 and 5."""
     return voters // 2 + 1
 
@@ -28,7 +31,7 @@ def committed_index(voters: Sequence[int], acknowledged: Mapping[int, int]) -> i
     if count == 0:
         return 0
     get = acknowledged.get
-    return sorted([get(voter, 0) for voter in voters])[count - majority(count)]
+    return sorted([get(voter, 0) for voter in voters])[count - quorum_size(count)]
 
 
 def vote_result(voters: Sequence[int], votes: Mapping[int, bool]) -> VoteResult:
@@ -36,7 +39,7 @@ def vote_result(voters: Sequence[int], votes: Mapping[int, bool]) -> VoteResult:
 
     LOST means that a majority cannot be reached any more.
     """
-    needed = majority(len(voters))
+    needed = quorum_size(len(voters))
     granted = missing = 0
     for voter in voters:
         vote = votes.get(voter)

@@ -1,4 +1,4 @@
-"""The state of one member of a raft group, and the role changes.
+"""The state of one member of a Raft group, and its role changes. Upstream: raft.go.
 
 The step functions work on this data; follower.py, candidate.py and leader.py contain what each role does with a message, and
 step.py selects the role. The modules import each other only in this order:
@@ -6,9 +6,9 @@ step.py selects the role. The modules import each other only in this order:
     raft ◀─ replication ◀─ reads ◀─ leader ◀─┬─ candidate ◀─ step ◀─ rawnode
          ◀───────────────────────── follower ◀┘
 
-    FOLLOWER ── election timeout ──▶ PRE_CANDIDATE ── a majority would vote ──▶ CANDIDATE ── a majority votes ──▶ LEADER
+    FOLLOWER ── election timeout ──▶ PRE_CANDIDATE ─── a quorum would vote ───▶ CANDIDATE ─── a quorum votes ───▶ LEADER
         ▲                                 │                                        │                              │
-        └──── sees a leader or a higher term, loses a vote, or hears from no majority (check quorum) ──────────────┘
+        └──── sees a leader or a higher term, loses a vote, or hears from no quorum (CheckQuorum) ─────────────────┘
 
 Output is collected in `outbox` and `read_states` until the caller takes a Ready. The caller persists a Ready before sending it,
 so a member may count its own vote and its own entries at once.
@@ -42,11 +42,30 @@ from kvcluster.raft.types import (
 
 @dataclass(frozen=True, kw_only=True)
 class Config:
-    """Configuration of a member. Times are in ticks, whose length the caller determines.
+    """The configuration of a `RawNode`. Times are in ticks, whose length the caller determines.
 
-    `seed` and `id` are the only source of randomness: the election timeout is drawn from [election_ticks, 2 * election_ticks).
-    `applied`: the index up to which the state machine has applied entries after a restart; None: that of the storage's snapshot.
-    Raises ValueError for invalid numbers.
+    Args:
+        id: The member's ID, from 1 to 2**64-1.
+        storage: The persisted log and state.
+        election_ticks: The election timeout is drawn from [election_ticks, 2 * election_ticks).
+        heartbeat_ticks: The interval between the leader's heartbeats.
+        seed: Together with `id`, the only source of randomness.
+        applied: The index up to which the state machine has applied entries, after a restart. None means the index of
+            the storage's snapshot.
+        pre_vote: Whether a member checks that it could win an election before it raises its term.
+        check_quorum: Whether a leader steps down if it does not hear from a quorum.
+        max_message_size_bytes: The limit of the data in one append message.
+        max_inflight_messages: The limit of unacknowledged appends to one member in the state REPLICATE. Together with
+            `max_message_size_bytes` it limits the data in flight.
+        max_committed_size_bytes: The limit of committed data in one Ready. At least one entry is returned.
+        max_uncommitted_size_bytes: The limit of a leader's uncommitted data, beyond which proposals are dropped. A
+            single proposal is always accepted.
+        max_pending_reads: The limit of read batches that wait for a new leader's first commit or for a heartbeat round.
+            Further ones are dropped.
+        snapshot_timeout_ticks: How long the leader waits for a snapshot to be acknowledged before it probes again.
+
+    Raises:
+        ValueError: A number is out of range.
     """
 
     id: int
@@ -57,17 +76,11 @@ class Config:
     applied: int | None = None
     pre_vote: bool = True
     check_quorum: bool = True
-    # Limit of the data in one append message.
     max_message_size_bytes: int = 1 << 20
-    # Limit of unanswered appends to one member in REPLICATE. Together with the size above it limits the data in flight.
     max_inflight_messages: int = 256
-    # Limit of the data of committed entries in one Ready, and so of the work in one turn. At least one entry is returned.
     max_committed_size_bytes: int = 64 << 20
-    # Limit of a leader's uncommitted data; beyond it proposals are dropped. A single proposal is always accepted.
     max_uncommitted_size_bytes: int = 256 << 20
-    # Limit of read batches that wait for a new leader's first commit or for a round; beyond it they are dropped.
     max_pending_reads: int = 4096
-    # How long to wait for the acknowledgement of a snapshot before the leader probes again.
     snapshot_timeout_ticks: int = 100
 
     def __post_init__(self) -> None:

@@ -1,4 +1,4 @@
-"""RawNode: the interface of the raft package, for one member. Single-threaded, no I/O, no clock.
+"""RawNode: the single-threaded interface of one Raft member, without I/O or clock. Upstream: rawnode.go.
 
 How to use it: call the inputs (tick, step, propose, …) in any order. After a turn of inputs:
 
@@ -7,18 +7,18 @@ How to use it: call the inputs (tick, step, propose, …) in any order. After a 
         if ready.snapshot: storage.apply_snapshot(ready.snapshot)      ┐
         storage.append(ready.entries)                                  ├ persisted, together, before anything else
         if ready.hard_state: storage.set_hard_state(ready.hard_state)  ┘
-        send(ready.messages)            # may be lost or reordered; all except PROP may be repeated
+        send(ready.messages)            # may be lost or reordered; all except PROP may be duplicated
         node.advance(ready)
-        apply(ready.snapshot, ready.committed); answer(ready.read_states)
+        apply(ready.snapshot, ready.committed); serve(ready.read_states)
 
 Persist before sending and before applying: a message may say "I have this entry" or "I voted", and a Ready may contain the same
 entry both to persist and as committed (a single voter commits when it appends; a follower may learn both from one append). Inputs
 are allowed between `ready` and `advance` (while waiting for a disk), another `ready` is not.
 
-If the network repeats a PROP, the proposal is appended twice: proposals have no identity here.
+If the network duplicates a PROP, the proposal is appended twice: proposals have no identity here.
 
-A read with a context may be answered once everything up to the index of its ReadState is applied. If the leader changes, there
-may be no ReadState: the caller repeats the request.
+A read with a context may be served once everything up to the index of its ReadState is applied. If the leader changes, there
+may be no ReadState: the caller retries the request.
 """
 
 from __future__ import annotations
@@ -53,12 +53,20 @@ from kvcluster.raft.types import (
 
 
 class Ready:
-    """The output of a turn, in the order in which the caller handles it.
+    """The output of a turn: what the caller must persist, send and apply, in this order.
 
-    `must_sync` is False if only the commit index has changed: losing that does no harm, so there is no need to wait for the disk.
-    A committed change of members is an exception. If a removed member is gone, and another one has forgotten that it was removed,
-    that one would wait for its vote for ever.
-    `entries` and `committed` may be the same list: do not change them.
+    `entries` and `committed` may be the same list. Do not modify them.
+
+    Attributes:
+        hard_state: The state to persist, or None if it has not changed.
+        entries: The entries to append to the storage.
+        snapshot: A snapshot from the leader to persist and apply, or None.
+        messages: The messages to send, after everything is persisted.
+        committed: The entries to apply to the state machine.
+        read_states: The results of `RawNode.read_index`.
+        must_sync: Whether the caller must wait for the disk. It is False if only the commit index has changed, because
+            losing that does no harm. A committed configuration change is an exception: a member that forgot a removal
+            could wait forever for the vote of the removed member.
     """
 
     __slots__ = ("hard_state", "entries", "snapshot", "messages", "committed", "read_states", "must_sync")
@@ -108,12 +116,34 @@ class Status(NamedTuple):
 
 
 class RawNode:
-    """The consensus algorithm of one member."""
+    """One member of a Raft group, as a state machine without I/O, threads or clock.
+
+    Use it to replicate your own state machine. Pass it ticks, received messages and proposals. Then handle each
+    `Ready`: persist it, send its messages, call `advance`, and apply its committed entries. The node starts as a
+    follower with the state of its storage.
+
+    Args:
+        config: The member's ID, storage and limits.
+
+    Raises:
+        ValueError: The state in the storage is inconsistent.
+
+    Example:
+
+        storage = MemoryStorage(voters=[1])
+        node = RawNode(Config(id=1, storage=storage))
+        node.campaign()
+        node.propose([b"hello"])
+        ready = node.ready()
+        storage.append(ready.entries)
+        storage.set_hard_state(ready.hard_state)
+        node.advance(ready)
+        assert ready.committed[-1].data == b"hello"
+    """
 
     __slots__ = ("_raft", "_hard_state", "_pending")
 
     def __init__(self, config: Config) -> None:
-        """Starts as a follower with the state of the storage. Raises ValueError if that is inconsistent."""
         self._raft = Raft(config)
         self._hard_state = config.storage.initial_state()[0]
         self._pending: Ready | None = None
@@ -131,8 +161,10 @@ class RawNode:
     def step(self, message: Message) -> None:
         """Handles a message from another member.
 
-        Raises StepRejected for one that no correct member would send. A forwarded proposal that cannot be accepted is dropped
-        silently: its sender waits with a timeout.
+        A forwarded proposal that cannot be accepted is dropped silently; its sender times out.
+
+        Raises:
+            StepRejected: No correct member would send this message.
         """
         try:
             step.step(self._raft, message)
@@ -140,10 +172,16 @@ class RawNode:
             pass
 
     def propose(self, datas: Sequence[bytes]) -> None:
-        """Appends one entry for each of `datas`, in order; all or none. A follower forwards them to its leader.
+        """Proposes entries, all or none. A follower forwards them to its leader.
 
-        They are not committed yet, and may still be lost with the leader. Raises ProposalDropped, and ValueError for an empty
-        proposal (b"" is reserved for new leaders).
+        They are not committed yet, and may still be lost with the leader.
+
+        Args:
+            datas: The data of each entry, in order.
+
+        Raises:
+            ProposalDropped: There is no leader, a leadership transfer is in progress, or too much data is uncommitted.
+            ValueError: An entry is empty. Empty entries are reserved for new leaders.
         """
         if not all(datas):
             raise ValueError("a proposal must not be empty")
@@ -159,8 +197,16 @@ class RawNode:
             raise ProposalDropped(f"no leader at term {raft.term}")
 
     def propose_conf_change(self, data: bytes) -> None:
-        """Like `propose`, for an entry of type CONF_CHANGE. Also raises ProposalDropped while another one is in progress. If it
-        is forwarded, the leader may drop it silently."""
+        """Proposes a configuration change, as an entry of type CONF_CHANGE.
+
+        If the proposal is forwarded, the leader may drop it silently.
+
+        Args:
+            data: The change in the caller's own encoding. When it is applied, call `apply_conf_change`.
+
+        Raises:
+            ProposalDropped: Another change is in progress, or `propose` would raise this error.
+        """
         raft = self._raft
         if raft.role is LEADER:
             leader_role.propose_conf_change(raft, data)
@@ -171,13 +217,20 @@ class RawNode:
             raise ProposalDropped(f"no leader at term {raft.term}")
 
     def apply_conf_change(self, conf_state: ConfState) -> None:
-        """Activates the configuration of an applied CONF_CHANGE. Every member must call this at the same point of the log."""
+        """Activates the configuration of an applied CONF_CHANGE entry.
+
+        Every member must call this at the same index of the log.
+        """
         apply_conf_state(self._raft, conf_state)
 
     def read_index(self, context: bytes) -> bool:
-        """Requests an index at which a batch of reads is linearizable. Ready.read_states will contain it with `context`.
+        """Requests the index at which a batch of reads is linearizable (ReadIndex).
 
-        Returns False, and requests nothing, if no leader is known. After True the answer may still be lost.
+        Args:
+            context: Identifies the batch. `Ready.read_states` will contain it with the index.
+
+        Returns:
+            False if no leader is known, and nothing was requested. After True the response may still be lost.
         """
         raft = self._raft
         if raft.role is LEADER:
@@ -189,7 +242,14 @@ class RawNode:
         return True
 
     def transfer_leader(self, id: int) -> None:
-        """Requests that voter `id` becomes leader, which may fail. Raises ValueError if it is not a voter."""
+        """Requests a leadership transfer, which may fail.
+
+        Args:
+            id: The voter that is to become the leader.
+
+        Raises:
+            ValueError: That member is not a voter.
+        """
         raft = self._raft
         if id not in raft.tracker.voters:
             raise ValueError(f"member {id} is not a voter")
@@ -199,24 +259,29 @@ class RawNode:
             raft.outbox.append(Message(TRANSFER_LEADER, raft.leader, raft.id, index=id))
 
     def report_unreachable(self, id: int) -> None:
-        """The last messages to `id` could not be delivered."""
+        """Reports that the last messages to member `id` could not be delivered."""
         if self._raft.role is LEADER:
             leader_role.report_unreachable(self._raft, id)
 
     def report_reachable(self, id: int) -> None:
-        """Messages to `id` can be delivered again."""
+        """Reports that messages to member `id` can be delivered again."""
         if self._raft.role is LEADER:
             leader_role.report_reachable(self._raft, id)
 
     def report_snapshot(self, id: int, ok: bool) -> None:
-        """The snapshot for `id` was delivered, or could not be."""
+        """Reports the result of sending a snapshot.
+
+        Args:
+            id: The recipient.
+            ok: Whether the snapshot was delivered.
+        """
         if self._raft.role is LEADER:
             leader_role.report_snapshot(self._raft, id, ok)
 
     # Outputs.
 
     def has_ready(self) -> bool:
-        """Whether `ready` would return anything. Fast; False between `ready` and `advance`."""
+        """Returns whether `ready` has any output. It is cheap, and False between `ready` and `advance`."""
         raft = self._raft
         if self._pending is not None:
             return False
@@ -233,7 +298,11 @@ class RawNode:
         )
 
     def ready(self) -> Ready:
-        """Returns the output of the turn. Raises RuntimeError if the previous Ready was not advanced."""
+        """Returns the output of the turn. Call `advance` after handling it.
+
+        Raises:
+            RuntimeError: The previous Ready was not advanced.
+        """
         if self._pending is not None:
             raise RuntimeError("the Ready before this one has not been advanced")
         raft = self._raft
@@ -256,9 +325,10 @@ class RawNode:
         return ready
 
     def advance(self, ready: Ready) -> None:
-        """`ready` has been persisted, its messages were passed on, and its committed entries are being applied.
+        """Reports that a Ready is persisted, its messages are sent, and its committed entries are being applied.
 
-        Raises ValueError for any Ready but the last.
+        Raises:
+            ValueError: It is not the Ready that was returned last.
         """
         if ready is not self._pending:
             raise ValueError("this is not the Ready that was taken last")
@@ -288,31 +358,36 @@ class RawNode:
 
     @property
     def id(self) -> int:
+        """The ID of this member."""
         return self._raft.id
 
     @property
     def role(self) -> Role:
+        """The current role of this member."""
         return self._raft.role
 
     @property
     def leader(self) -> int:
-        """The id of this term's leader, 0 if none is known."""
+        """The ID of this term's leader, or 0 if none is known."""
         return self._raft.leader
 
     @property
     def term(self) -> int:
+        """The current term."""
         return self._raft.term
 
     @property
     def commit(self) -> int:
+        """The commit index."""
         return self._raft.log.committed
 
     @property
     def applied(self) -> int:
-        """Everything up to this index was returned in a Ready that has been advanced."""
+        """The last committed index that was returned in a Ready that has been advanced."""
         return self._raft.log.applied
 
     def status(self) -> Status:
+        """Returns the state of this member and, on the leader, the progress of all members."""
         raft = self._raft
         progress: dict[int, ProgressStatus] = {}
         if raft.role is LEADER:
@@ -332,4 +407,5 @@ class RawNode:
         )
 
     def check_invariants(self) -> None:
+        """Raises AssertionError if an invariant is broken. For tests."""
         self._raft.check_invariants()

@@ -1,11 +1,11 @@
-"""Linearizable reads without log entries (Raft thesis 6.4): the rounds of heartbeats that confirm the leader.
+"""The heartbeat rounds that confirm the leader for ReadIndex (Raft thesis 6.4). Upstream: read_only.go.
 
 A batch of reads joins the newest round, with the commit index of that moment. Heartbeats carry the round's number. A member that
-answers round n still followed this leader after every round <= n had begun, so acknowledgements are cumulative, and
+acknowledges round n still followed this leader after every round <= n had begun, so acknowledgements are cumulative, and
 quorum.committed_index computes the confirmed round like the commit index of the log. Contexts are never sent, so two members may
 use the same ones.
 
-Rounds end with the leader's term: step.py drops answers from an older term.
+Rounds end with the leader's term: step.py drops responses from an older term.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from kvcluster.raft.quorum import committed_index
 
 
 class PendingRead(NamedTuple):
-    """A batch that waits for its round. `index` is the answer to `context` of member `asker`."""
+    """A batch that waits for its round. `index` is the response to `context` of member `asker`."""
 
     round: int
     index: int  # type: ignore[assignment]  # the field's word; shadows tuple.index
@@ -49,7 +49,7 @@ class ReadOnly:
         return self._round.to_bytes(8, "big") if self._queue else b""
 
     def acknowledge(self, id: int, context: bytes, self_id: int, voters: Sequence[int]) -> list[PendingRead]:
-        """Counts a heartbeat's answer. Removes and returns the batches that a majority has confirmed, oldest first."""
+        """Counts a heartbeat response. Removes and returns the batches that a quorum has confirmed, oldest first."""
         if len(context) != 8:
             return []
         acknowledged = self._acknowledged

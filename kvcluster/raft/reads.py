@@ -1,7 +1,7 @@
-"""Linearizable reads on the leader (Raft thesis 6.4): when a batch of reads may be answered, and at which index.
+"""ReadIndex on the leader (Raft thesis 6.4): when a batch of linearizable reads may be served, and at which index.
 
-A majority must confirm, after the reads have arrived, that this is still the leader. Clocks are not trusted, so a paused leader
-cannot answer stale reads when it wakes up, which can happen with lease-based reads (etcd-io/etcd#20418).
+A quorum must confirm, after the reads have arrived, that this is still the leader. Clocks are not trusted, so a paused leader
+cannot serve stale reads when it wakes up, which can happen with lease-based reads (etcd-io/etcd#20418).
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from kvcluster.raft.types import READ_INDEX_RESP, Message, ReadState
 
 
 def begin_read(raft: Raft, asker: int, context: bytes, asker_term: int = 0) -> None:
-    """Accepts a batch of reads of member `asker`. Beyond Config.max_pending_reads it is dropped, and the asker repeats it.
+    """Accepts a batch of reads of member `asker`. Beyond Config.max_pending_reads it is dropped, and the asker retries.
 
-    A single voter answers at once. So does a leader that forms a majority together with the asker, if the asker was in this
-    leader's term when it asked, which was after its reads had arrived: a later leader would have needed a majority without these
+    A single voter responds at once. So does a leader that forms a quorum together with the asker, if the asker was in this
+    leader's term when it asked, which was after its reads had arrived: a later leader would have needed a quorum without these
     two to commit anything before them. So with three members a follower's reads need no round.
 
     A leader that has not yet committed an entry of its own term does not know what its predecessors committed, so the batch waits
@@ -26,14 +26,14 @@ def begin_read(raft: Raft, asker: int, context: bytes, asker_term: int = 0) -> N
     if not raft.committed_in_term():
         raft.pending_reads.append((asker, context))
     elif raft.tracker.is_singleton or (asker_term == raft.term and _is_quorum(raft, asker)):
-        _answer(raft, asker, raft.log.committed, context)
+        _respond(raft, asker, raft.log.committed, context)
     else:
         raft.read_only.begin_round(raft.log.committed, asker, context)
         raft.heartbeat_due = True
 
 
 def _is_quorum(raft: Raft, asker: int) -> bool:
-    """Whether this leader and the asker form a majority of the voters."""
+    """Whether this leader and the asker form a quorum of the voters."""
     return committed_index(raft.tracker.voters, {raft.id: 1, asker: 1}) == 1
 
 
@@ -45,13 +45,13 @@ def release_deferred(raft: Raft) -> None:
 
 
 def confirm_reads(raft: Raft, m: Message) -> None:
-    """A member answered a heartbeat: it still followed this leader when that round began."""
+    """A member acknowledged a heartbeat: it still followed this leader when that round began."""
     if m.context:
         for read in raft.read_only.acknowledge(m.sender, m.context, raft.id, raft.tracker.voters):
-            _answer(raft, read.asker, read.index, read.context)
+            _respond(raft, read.asker, read.index, read.context)
 
 
-def _answer(raft: Raft, asker: int, index: int, context: bytes) -> None:
+def _respond(raft: Raft, asker: int, index: int, context: bytes) -> None:
     if asker == raft.id:
         raft.read_states.append(ReadState(index, context))
     else:

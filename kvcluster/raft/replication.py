@@ -105,7 +105,7 @@ def _try_send_snapshot(raft: Raft, id: int, progress: Progress) -> bool:
 
 
 def try_commit(raft: Raft) -> bool:
-    """Commits what a majority has, if its last entry is of this term (Raft 5.4.2, figure 8). Returns whether it has changed."""
+    """Commits what a quorum has, if its last entry is of this term (Raft 5.4.2, figure 8). Returns whether it has changed."""
     log = raft.log
     index = raft.tracker.committed()
     if index > log.committed and log.match_term(index, raft.term):
@@ -158,7 +158,7 @@ def _on_rejection(raft: Raft, m: Message, progress: Progress) -> None:
 
 
 def on_heartbeat_response(raft: Raft, id: int, progress: Progress) -> None:
-    """The member is active. Earlier unanswered messages may have been lost, so sends again."""
+    """The member is active. Earlier unacknowledged messages may have been lost, so sends again."""
     progress.recent_active = True
     progress.probe_sent = False
     if progress.match < raft.log.last_index() or progress.state is PROBE:

@@ -15,7 +15,11 @@ MAX_NUMBER: Final = 1 << 62
 
 
 def check_message(m: Message) -> None:
-    """Raises ValueError for impossible numbers, entries out of sequence, and empty snapshots."""
+    """Checks that a decoded message is plausible. Call it before `RawNode.step` for messages from the network.
+
+    Raises:
+        ValueError: It has impossible numbers, entries out of sequence, or an empty snapshot.
+    """
     is_possible = m.term < MAX_NUMBER > m.log_term and m.commit < MAX_NUMBER > m.reject_hint
     if not is_possible or (m.index >= MAX_NUMBER and m.type is not TRANSFER_LEADER):  # there it is a member's id
         raise ValueError("impossible term or index")

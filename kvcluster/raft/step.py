@@ -3,8 +3,8 @@
 Rules about terms (Raft 5.1), with exceptions that keep a disconnected member from disturbing the group:
   - A message with a higher term makes this member a follower. Exceptions: pre-votes do not change the term, and requests for
     votes are ignored while the leader's messages arrive (check quorum; Raft thesis 6.2).
-  - A message with a lower term is ignored. Exception: a leader or pre-candidate of an old term gets an answer; otherwise it could
-    be stuck in a term that nobody responds to.
+  - A message with a lower term is ignored. Exception: a leader or pre-candidate of an old term gets a response; otherwise it
+    could be stuck in a term that nobody responds to.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def hup(raft: Raft) -> None:
 
 def _may_campaign(raft: Raft) -> bool:
     """Not a learner, not a member that is about to replace its log by a snapshot, and not one that has committed but not applied
-    a change of members: after a restart it might win with the votes of an old configuration."""
+    a configuration change: after a restart it might win with the votes of an old configuration."""
     log = raft.log
     if not raft.is_voter or log.unstable.snapshot is not None:
         return False
@@ -84,11 +84,11 @@ def step(raft: Raft, m: Message) -> None:
         if not _try_adopt_term(raft, m):
             return
     elif m.term < raft.term and m.type not in _TERMLESS:
-        _answer_old_term(raft, m)
+        _respond_to_old_term(raft, m)
         return
     type = m.type
     if type is VOTE or type is PRE_VOTE:
-        _answer_vote(raft, m)
+        _respond_to_vote(raft, m)
     elif type is TIMEOUT_NOW:
         if raft.role is FOLLOWER and _may_campaign(raft):
             campaign(raft, pre_vote=False, transfer=True)
@@ -148,7 +148,7 @@ def _try_adopt_term(raft: Raft, m: Message) -> bool:
     return True
 
 
-def _answer_old_term(raft: Raft, m: Message) -> None:
+def _respond_to_old_term(raft: Raft, m: Message) -> None:
     """Tells an old leader the current term with an empty acknowledgement, and other members with a rejected pre-vote."""
     if m.type is PRE_VOTE:
         raft.send(PRE_VOTE_RESP, m.sender, reject=True)
@@ -156,10 +156,10 @@ def _answer_old_term(raft: Raft, m: Message) -> None:
         raft.send(APP_RESP, m.sender)
 
 
-def _answer_vote(raft: Raft, m: Message) -> None:
+def _respond_to_vote(raft: Raft, m: Message) -> None:
     """Grants one vote per term, and only to a member whose log is at least as up to date (Raft 5.4.1).
 
-    The answer to a granted pre-vote has the requested term, all others this member's own.
+    The response to a granted pre-vote has the requested term, all others this member's own.
     """
     is_pre_vote = m.type is PRE_VOTE
     can_vote = (

@@ -1,4 +1,4 @@
-"""Persistent storage of the raft log: the interface for disk storages, and a storage in memory.
+"""The storage interface of the Raft log, and its in-memory implementation. Upstream: storage.go.
 
 Raft itself only reads (the first six methods). The caller writes (the others), between `ready` and `advance`, in this order:
 apply_snapshot, append, set_hard_state. A disk storage makes all three durable together.
@@ -22,65 +22,112 @@ from kvcluster.raft.types import ConfState, Entry, HardState, Snapshot, Snapshot
 
 
 class LogStorage(Protocol):
-    """Indexes start at 1. Methods must not be called while raft handles an input."""
+    """The interface of a persistent Raft log. Implement it to keep the log in your own storage.
+
+    Indexes start at 1. Do not call these methods while the node handles an input.
+    """
 
     @property
     def wants_snapshot(self) -> bool:
         """Whether a snapshot was requested that does not exist."""
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """The state to start with."""
+        """Returns the persisted hard state and configuration that the node starts with."""
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> list[Entry]:
-        """Entries [lo, hi) as a new list: at most `max_bytes` of data, but at least one entry.
+        """Returns the entries [lo, hi) as a new list.
 
-        Raises LogCompacted for lo < first_index, LogUnavailable for hi > last_index + 1.
+        Args:
+            lo: The first index.
+            hi: The index after the last one.
+            max_bytes: The limit of their data. At least one entry is returned.
+
+        Raises:
+            LogCompacted: `lo` is below the first index.
+            LogUnavailable: `hi` is above the last index + 1.
         """
 
     def term(self, index: int) -> int:
-        """The term of entry `index`, also known for first_index - 1. Raises LogCompacted or LogUnavailable."""
+        """Returns the term of an entry. It is also known for the entry before the first index.
+
+        Raises:
+            LogCompacted: The entry is older than that.
+            LogUnavailable: The index is above the last index.
+        """
 
     def first_index(self) -> int:
-        """The oldest entry; last_index + 1 if there is none."""
+        """Returns the index of the oldest entry, or the last index + 1 if there is none."""
 
     def last_index(self) -> int: ...
 
     def snapshot(self) -> Snapshot:
-        """The newest snapshot. Raises SnapshotUnavailable if there is none now."""
+        """Returns the newest snapshot.
+
+        Raises:
+            SnapshotUnavailable: There is none now.
+        """
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Adds entries, and replaces existing ones from the first one's index on. Raises ValueError for a gap."""
+        """Adds entries, and replaces existing ones from the first one's index on.
+
+        Raises:
+            ValueError: The entries would leave a gap.
+        """
 
     def set_hard_state(self, hard_state: HardState) -> None: ...
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
-        """Replaces snapshot and log by a snapshot from the leader. Raises ValueError if that is older."""
+        """Replaces the snapshot and the log by a snapshot from the leader.
+
+        Raises:
+            ValueError: The new snapshot is older.
+        """
 
     def set_conf_state(self, conf_state: ConfState) -> None:
         """Stores the configuration after the entries applied so far, for restarts and snapshots."""
 
     def create_snapshot(self, index: int, data: SnapshotData, conf_state: ConfState | None = None) -> Snapshot:
-        """Stores the state machine's bytes at `index`, which must be applied. Keeps the log; see compact. conf_state: the
-        configuration at `index`, if it has changed since.
+        """Stores a snapshot of the state machine and returns it. The log is kept until `compact`.
 
-        Raises ValueError, and LogCompacted if the log begins later.
+        Args:
+            index: The index of the snapshot, which must be applied.
+            data: The encoded state machine at that index.
+            conf_state: The configuration at that index, if it has changed since.
+
+        Raises:
+            ValueError: The index is invalid.
+            LogCompacted: The log begins after the index.
         """
 
     def release_snapshot(self) -> None:
-        """Frees the snapshot: no other member needs it any more."""
+        """Frees the snapshot when no other member needs it any more."""
 
     def compact(self, index: int) -> None:
-        """Drops entries up to and including `index`, which must be applied, and a snapshot older than the remaining log.
+        """Drops the entries up to an index, and a snapshot that is older than the remaining log.
 
-        Raises LogCompacted if they were dropped before, LogUnavailable if they do not exist.
+        Args:
+            index: The last entry to drop, which must be applied.
+
+        Raises:
+            LogCompacted: The entries were dropped before.
+            LogUnavailable: The entries do not exist.
         """
 
 
 class MemoryStorage:
-    """A storage in memory. A member can start again with it if the log is complete, or has a snapshot of what is before it.
+    """An in-memory `LogStorage`, for tests and for members that need no durability.
 
-    `_entries` is a list with entry i at position i - _first, so an append is one list.extend, a compaction one `del`.
-    `_previous_term` is the term of entry _first - 1, which the check of the next append needs.
+    A member can restart with it if the log is complete, or if a snapshot covers the entries before the log.
+
+    Args:
+        voters: The voters of a new group. Without voters, the member waits for a snapshot.
+        learners: The learners of a new group.
+
+    Example:
+
+        storage = MemoryStorage(voters=[1, 2, 3])
+        storage.append([Entry(term=1, index=1, type=0, data=b"hello")])
+        assert storage.last_index() == 1
     """
 
     __slots__ = (
@@ -94,7 +141,8 @@ class MemoryStorage:
     )
 
     def __init__(self, voters: Iterable[int] = (), learners: Iterable[int] = ()) -> None:
-        """Creates the storage of a member of a new group or, without voters, of one that waits for a snapshot."""
+        # Entry i is at `_entries[i - _first]`, so an append is one list.extend, and a compaction one `del`.
+        # `_previous_term` is the term of entry _first - 1, which the check of the next append needs.
         self.wants_snapshot = False
         voters = tuple(voters)
         self._conf_state = build_conf_state(voters, learners) if voters else ConfState()
@@ -106,7 +154,7 @@ class MemoryStorage:
 
     @classmethod
     def from_snapshot(cls, snapshot: Snapshot) -> MemoryStorage:
-        """The storage of a member that starts with this snapshot."""
+        """Returns the storage of a member that starts from a snapshot."""
         storage = cls()
         storage.load(HardState(snapshot.term, 0, snapshot.index), snapshot.index, snapshot.term, [], snapshot)
         return storage
@@ -119,7 +167,7 @@ class MemoryStorage:
         entries: list[Entry],
         snapshot: Snapshot | None,
     ) -> None:
-        """Replaces the content by one that was stored before. previous: the entry before `entries`."""
+        """Replaces the content by recovered state. The "previous" arguments describe the entry before `entries`."""
         self._hard_state = hard_state
         self._first = previous_index + 1
         self._previous_term = previous_term

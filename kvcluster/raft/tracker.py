@@ -1,4 +1,4 @@
-"""Tracks the members: the progress of their logs, and the votes of the current election.
+"""Tracks the members: the progress of their logs, and the votes of an election. Upstream: tracker/tracker.go.
 
 Progress is meaningful only on a leader, votes only on a candidate; both are reset at every change of role. Invariant: the keys of
 `progress` are exactly the voters and learners, in ascending order, which is also the order of broadcasts.
@@ -7,7 +7,7 @@ Progress is meaningful only on a leader, votes only on a candidate; both are res
 from __future__ import annotations
 
 from kvcluster.raft.progress import Progress
-from kvcluster.raft.quorum import VoteResult, committed_index, majority, vote_result
+from kvcluster.raft.quorum import VoteResult, committed_index, quorum_size, vote_result
 from kvcluster.raft.types import ConfState
 
 
@@ -40,12 +40,12 @@ class Tracker:
             self.progress[id] = Progress(match, last_index + 1, limit)
 
     def committed(self) -> int:
-        """The newest index that a majority has."""
+        """The newest index that a quorum has."""
         progress = self.progress
         return committed_index(self.voters, {id: progress[id].match for id in self.voters})
 
     def quorum_active(self, self_id: int) -> bool:
-        """Whether a majority, including this member, was active since the last call. Starts the next period."""
+        """Whether a quorum, including this member, was active since the last call. Starts the next period."""
         active = 0
         for id in self.voters:
             progress = self.progress[id]
@@ -53,7 +53,7 @@ class Tracker:
                 active += 1
         for progress in self.progress.values():
             progress.recent_active = False
-        return active >= majority(len(self.voters))
+        return active >= quorum_size(len(self.voters))
 
     def record_vote(self, id: int, granted: bool) -> VoteResult:
         """Counts a vote; a second vote of the same member changes nothing."""

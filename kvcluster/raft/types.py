@@ -1,4 +1,4 @@
-"""The data types of raft: entries, messages and states, as named tuples.
+"""The data types of Raft: entries, messages and states, as named tuples. Upstream: raftpb.
 
 Members in the same process may share a message, and a network may send it twice: never change one.
 
@@ -29,13 +29,15 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 NO_MEMBER: Final = 0
-"""An id that no member has: no known leader, or no vote given."""
+"""The ID that no member has. It stands for no known leader, or no vote."""
 
 TRANSFER: Final = b"transfer"
 """Context of a VOTE that the leader requested (TIMEOUT_NOW): voters must not reject it because they hear from the leader."""
 
 
 class EntryType(IntEnum):
+    """Whether an entry is for the state machine, or is a configuration change."""
+
     NORMAL = 0
     CONF_CHANGE = 1
 
@@ -50,6 +52,8 @@ class Entry(NamedTuple):
 
 
 class MessageType(IntEnum):
+    """The types of Raft messages, named as in etcd. The numbers are part of the wire format."""
+
     PROP = 1
     APP = 2
     APP_RESP = 3
@@ -67,6 +71,8 @@ class MessageType(IntEnum):
 
 
 class Role(IntEnum):
+    """The role of a member in its current term."""
+
     FOLLOWER = 0
     PRE_CANDIDATE = 1
     CANDIDATE = 2
@@ -87,7 +93,10 @@ class ConfState(NamedTuple):
 
 
 class HardState(NamedTuple):
-    """Must survive a restart, like the log: losing term or vote could lead to two leaders in one term."""
+    """The term, vote and commit index, which must be persisted like the log.
+
+    Losing the term or the vote could lead to two leaders in one term.
+    """
 
     term: int = 0
     vote: int = NO_MEMBER
@@ -95,15 +104,16 @@ class HardState(NamedTuple):
 
 
 SnapshotData = bytes | list[bytes]
-"""Bytes, or a list of chunks that give them when joined. Large data is never joined. Do not change the list."""
+"""Bytes, or a list of chunks of them. Large data is never joined. Do not modify the list."""
 
 
 def chunks_of(data: SnapshotData) -> list[bytes]:
+    """Returns the data of a snapshot as a list of chunks, without copying it."""
     return [data] if isinstance(data, bytes) else data
 
 
 class Snapshot(NamedTuple):
-    """The state machine at `index`; raft does not interpret `data`. Index 0: there is no snapshot."""
+    """The state machine at an index of the log. Raft does not interpret `data`. Index 0 means no snapshot."""
 
     index: int = 0  # type: ignore[assignment]
     term: int = 0
@@ -124,7 +134,11 @@ class ReadState(NamedTuple):
 
 
 class Message(NamedTuple):
-    """One message between two members; see the table above."""
+    """One message between two members. The type determines which fields are used.
+
+    The transport passes it unchanged to `RawNode.step` of member `to`. It may be lost or reordered, and all types
+    except PROP may be duplicated.
+    """
 
     type: MessageType
     to: int
@@ -150,7 +164,7 @@ def build_entries(term: int, first_index: int, datas: Sequence[bytes], type: int
 
 
 def payload_size(entries: Sequence[Entry]) -> int:
-    """Bytes of data in `entries`, without their headers."""
+    """Returns the size of the entries' data in bytes, without their headers."""
     return sum([len(entry[3]) for entry in entries])
 
 

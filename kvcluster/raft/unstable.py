@@ -1,4 +1,4 @@
-"""The newest part of the log, which may not be persisted yet, and a received snapshot that is not persisted yet.
+"""The entries and the snapshot that are not persisted yet. Upstream: log_unstable.go.
 
     storage:   … 5 6 7 8            (8 may be about to be replaced: the unstable entry counts)
     unstable:          8'9'10'      offset = 8

@@ -1,6 +1,6 @@
-"""Certificates and TLS. Each module can be used on its own.
+"""Certificates, TLS and mTLS. Each module can be used on its own.
 
-pki    creates and signs certificates
-tls    the TLS settings of the store, from etcd's flags
+pki    creates CAs, and issues and signs certificates
+tls    the store's TLS and mTLS settings, from etcd's flags
 trust  the contexts of all TLS clients, and CA bundles
 """

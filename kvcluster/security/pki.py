@@ -1,4 +1,4 @@
-"""Creates certificates: a certificate authority (CA), and certificates that it signs.
+"""The cluster's PKI: creates a certificate authority (CA), issues certificates and signs CSRs.
 
     make_self_signed                          for a server without a CA
     make_authority ─▶ CA ─▶ issue_serving     for the host names and addresses of the API server
@@ -60,17 +60,17 @@ class PkiError(ValueError):
     """A certificate, key or certificate request cannot be used. The message never contains a private key."""
 
 
-class Pair(NamedTuple):
+class KeyPair(NamedTuple):
     """A certificate and its private key, both in PEM."""
 
     certificate: bytes
     key: bytes
 
     def __repr__(self) -> str:
-        return "Pair(certificate, …)"
+        return "KeyPair(certificate, …)"
 
 
-def make_authority(name: str = "kubernetes") -> Pair:
+def make_authority(name: str = "kubernetes") -> KeyPair:
     """Creates a self-signed CA."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -79,25 +79,25 @@ def make_authority(name: str = "kubernetes") -> Pair:
     usage = _key_usage({"digital_signature", "key_cert_sign", "crl_sign", "key_encipherment"})
     builder = builder.add_extension(usage, critical=True)
     builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
-    return Pair(builder.sign(key, hashes.SHA256()).public_bytes(_PEM), _private_pem(key))
+    return KeyPair(builder.sign(key, hashes.SHA256()).public_bytes(_PEM), _private_pem(key))
 
 
-def make_self_signed(names: Sequence[str]) -> Pair:
+def make_self_signed(names: Sequence[str]) -> KeyPair:
     """Creates a certificate for a server that has no CA, so that clients cannot check it. names: see `issue_serving`."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "kvcluster")])
     builder = _builder(subject, subject, key.public_key(), LEAF_DAYS * 86_400.0)
     builder = builder.add_extension(_named(names), critical=False)
-    return Pair(builder.sign(key, hashes.SHA256()).public_bytes(_PEM), _private_pem(key))
+    return KeyPair(builder.sign(key, hashes.SHA256()).public_bytes(_PEM), _private_pem(key))
 
 
-def issue_serving(authority: Pair, names: Sequence[str]) -> Pair:
+def issue_serving(authority: KeyPair, names: Sequence[str]) -> KeyPair:
     """Creates a certificate for a server. names: its host names and IP addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
     return _issue(authority, key, _SERVING_SUBJECT, "server auth", _named(names))
 
 
-def issue_client(authority: Pair, user: str, groups: Sequence[str] = (), *, for_kubeconfig: bool = False) -> Pair:
+def issue_client(authority: KeyPair, user: str, groups: Sequence[str] = (), *, for_kubeconfig: bool = False) -> KeyPair:
     """Creates a certificate for a client.
 
     for_kubeconfig: with an RSA key, because Java clients (fabric8, and so Spark) take every key of a kubeconfig for one.
@@ -108,16 +108,20 @@ def issue_client(authority: Pair, user: str, groups: Sequence[str] = (), *, for_
 
 
 def _issue(
-    authority: Pair, key: _PrivateKey, subject: list[Any], usage: str, alternatives: x509.SubjectAlternativeName | None
-) -> Pair:
+    authority: KeyPair,
+    key: _PrivateKey,
+    subject: list[Any],
+    usage: str,
+    alternatives: x509.SubjectAlternativeName | None,
+) -> KeyPair:
     name = x509.Name([x509.NameAttribute(oid, value) for oid, value in subject])
     usages = ["digital signature", "key encipherment", usage]
     certificate = _sign(authority, name, key.public_key(), usages, alternatives, LEAF_DAYS * 86_400.0)
-    return Pair(certificate, _private_pem(key))
+    return KeyPair(certificate, _private_pem(key))
 
 
 def _sign(
-    authority: Pair,
+    authority: KeyPair,
     subject: x509.Name,
     public_key: Any,
     usages: Sequence[str],
@@ -174,7 +178,7 @@ def _private_pem(key: _PrivateKey) -> bytes:
     return key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
 
 
-def load_pair(pair: Pair) -> tuple[x509.Certificate, Any]:
+def load_pair(pair: KeyPair) -> tuple[x509.Certificate, Any]:
     """Parses the certificate and the key. Raises PkiError."""
     try:
         return x509.load_pem_x509_certificate(pair.certificate), serialization.load_pem_private_key(pair.key, None)
@@ -182,7 +186,7 @@ def load_pair(pair: Pair) -> tuple[x509.Certificate, Any]:
         raise PkiError(f"not a certificate and a private key in PEM: {error}") from error
 
 
-def is_generated(pair: Pair, authority: Pair) -> bool:
+def is_generated(pair: KeyPair, authority: KeyPair) -> bool:
     """Whether `issue_serving` has created this certificate with this CA. Raises PkiError."""
     certificate, _ = load_pair(pair)
     if [(attribute.oid, attribute.value) for attribute in certificate.subject] != _SERVING_SUBJECT:
@@ -194,7 +198,7 @@ def is_generated(pair: Pair, authority: Pair) -> bool:
     return True
 
 
-def covers(pair: Pair, names: Sequence[str]) -> bool:
+def covers(pair: KeyPair, names: Sequence[str]) -> bool:
     """Whether a serving certificate is valid for all of these names, and for at least 30 more days. Raises PkiError."""
     certificate, _ = load_pair(pair)
     known = _alternatives(certificate) or ()
@@ -216,7 +220,7 @@ _SUBJECT_LISTS = (
 """The attributes of a subject that can have several values. Source: Go's pkix.Name."""
 
 
-class Request(NamedTuple):
+class CertificateRequest(NamedTuple):
     """A certificate signing request (PKCS #10). names: DNS names and IP addresses. others: email addresses and URIs."""
 
     common_name: str
@@ -226,7 +230,7 @@ class Request(NamedTuple):
     parsed: x509.CertificateSigningRequest
 
 
-def parse_request(pem: bytes) -> Request:
+def parse_request(pem: bytes) -> CertificateRequest:
     """Parses a request in PEM. Raises PkiError if it or its signature is invalid."""
     try:
         parsed = x509.load_pem_x509_csr(pem)
@@ -245,24 +249,24 @@ def parse_request(pem: bytes) -> Request:
         (names if isinstance(name, x509.DNSName | x509.IPAddress) else others).append(str(name.value))
     common = values(NameOID.COMMON_NAME)
     organizations = values(NameOID.ORGANIZATION_NAME)
-    return Request(common[-1] if common else "", organizations, tuple(names), tuple(others), parsed)
+    return CertificateRequest(common[-1] if common else "", organizations, tuple(names), tuple(others), parsed)
 
 
 def _alternatives(parsed: x509.Certificate | x509.CertificateSigningRequest) -> x509.SubjectAlternativeName | None:
-    """The names besides the subject; None if there are none, or the extension is invalid."""
+    """Returns the subject alternative names (SANs); None if there are none, or the extension is invalid."""
     try:
         return parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
         return None
 
 
-def sign_request(authority: Pair, request: Request, usages: Sequence[str], seconds: float) -> bytes:
+def sign_request(authority: KeyPair, request: CertificateRequest, usages: Sequence[str], seconds: float) -> bytes:
     """Returns a certificate (PEM) with the subject and names of the request. seconds: how long it is valid."""
     parsed = request.parsed
     return _sign(authority, _subject_to_sign(request), parsed.public_key(), usages, _alternatives(parsed), seconds)
 
 
-def _subject_to_sign(request: Request) -> x509.Name:
+def _subject_to_sign(request: CertificateRequest) -> x509.Name:
     """The attributes that Kubernetes' signer keeps. Approvers see no others, such as a UID or a second Common Name."""
     subject = request.parsed.subject
     kept = [attribute for oid in _SUBJECT_LISTS for attribute in subject.get_attributes_for_oid(oid)]
@@ -279,7 +283,7 @@ def make_key_file(path: Path) -> None:
     write_private_file(path, _private_pem(ec.generate_private_key(ec.SECP256R1())))
 
 
-def write_pair(directory: Path, name: str, pair: Pair) -> None:
+def write_pair(directory: Path, name: str, pair: KeyPair) -> None:
     """Writes NAME.crt and NAME.key. If the disk is full, neither file changes."""
     certificate = directory / f"{name}.crt"
     with open_private_file(certificate) as file:
@@ -289,10 +293,10 @@ def write_pair(directory: Path, name: str, pair: Pair) -> None:
     certificate.chmod(0o644)
 
 
-def find_pair(directory: Path, name: str) -> Pair | None:
+def find_pair(directory: Path, name: str) -> KeyPair | None:
     """Reads NAME.crt and NAME.key. Returns None if both are missing. Raises PkiError if one is missing, and OSError."""
     files = directory / f"{name}.crt", directory / f"{name}.key"
     missing = [file for file in files if not file.exists()]
     if len(missing) == 1:
         raise PkiError(f"error reading {missing[0]}, certificate and key must be supplied as a pair")
-    return None if missing else Pair(*map(read_file, files))
+    return None if missing else KeyPair(*map(read_file, files))

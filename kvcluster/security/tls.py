@@ -1,8 +1,8 @@
-"""TLS settings from etcd's flags: certificate files and their reloading, client certificates, self-signed certificates.
+"""TLS and mTLS from etcd's flags, with certificate reloading. Upstream: client/pkg/transport.
 
     --cert-file --key-file            this server's certificate; loaded again when the files change
-    --trusted-ca-file                 the authorities that other certificates are checked with
-    --client-cert-auth                clients need a certificate; its Common Name is their user if authentication is enabled
+    --trusted-ca-file                 the CA bundle that verifies other certificates
+    --client-cert-auth                mTLS: clients need a certificate; its Common Name is their user if authentication is enabled
     --auto-tls                        creates a self-signed certificate
 
 `ssl` and `cryptography` are imported only if TLS is used.
@@ -27,11 +27,14 @@ RELOAD_TICKS = 10
 """Ticks between two checks whether the files have changed."""
 
 
-class ServerTls:
+class ReloadingTls:
     """The TLS context of new connections. Call `tick` with every tick of the member to load files that were replaced."""
 
     def __init__(self, files: TlsFiles, client_context: Any = None) -> None:
-        """client_context: from build_peer_client_context; gets new certificates, too. Raises ConfigError for invalid files."""
+        """Loads the files. Raises ConfigError if they are invalid.
+
+        `client_context`, from `build_peer_client_context`, gets reloaded certificates too.
+        """
         from kvcluster.process.private_dir import PrivateDir  # here, because servers start faster without it
 
         self._client_context = client_context
@@ -52,7 +55,7 @@ class ServerTls:
         return tuple(os.stat(path).st_mtime_ns for path in paths if path)
 
     def check_files(self) -> str | None:
-        """Loads files that have changed. Returns an error text if they are invalid; the old certificate then stays in use."""
+        """Loads files that have changed. Returns an error message if they are invalid; the old certificate then stays in use."""
         try:
             stamp = self._look()
         except OSError as error:
@@ -87,7 +90,7 @@ def build_server_context(files: TlsFiles) -> Any:
         context.verify_mode = ssl.CERT_REQUIRED if files.client_cert_auth else ssl.CERT_OPTIONAL
     if files.crl_file:
         _load_revocations(context, files)
-        context.options |= ssl.OP_NO_TICKET  # a continued session would not be checked again
+        context.options |= ssl.OP_NO_TICKET  # a resumed session would not be checked again
         context.num_tickets = 0
     return context
 
@@ -110,7 +113,7 @@ def _load_client_chain(context: Any, files: TlsFiles) -> None:
 def build_grpc_client_context(
     *, ca_file: str = "", cert_file: str = "", key_file: str = "", insecure_skip_verify: bool = False
 ) -> Any:
-    """The TLS context of a client. Without ca_file it uses the system's authorities. Raises ConfigError."""
+    """The TLS context of a client. Without ca_file it uses the system's CAs. Raises ConfigError."""
     if bool(cert_file) != bool(key_file):
         raise ConfigError("cert_file and key_file must be given together")
     context = _build_client_context(ca_file, "", verifies=not insecure_skip_verify)

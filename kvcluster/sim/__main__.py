@@ -1,4 +1,4 @@
-"""`python -m kvcluster.sim`: simulates many seeds and prints a line for each; exit status 1 after the first violation."""
+"""`python -m kvcluster.sim`: runs many seeds, prints a line for each, and exits with 1 at the first violation."""
 
 from __future__ import annotations
 

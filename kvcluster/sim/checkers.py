@@ -1,15 +1,16 @@
-"""Checks the guarantees of the simulated cluster. The checkers observe it from outside and share no code with it.
+"""Safety and linearizability checkers. They observe a cluster from outside and share no code with it.
 
     ElectionSafety     at most one leader per term (Raft paper, figure 3)
     LogMatching        entries with the same index and term are equal on all members, and committed ones never change
     StateEquality      members that have applied the same index have equal state, byte for byte
-    Linearizability    every answered operation took effect at one moment between its call and its answer
-    LeaseEnds          what a member says about a lease is not older than what it has seen itself
+    Linearizability    every completed operation took effect at one moment between its call and its response
+    LeaseExpiry        what a member says about a lease is not older than what it has seen itself
 
 Linearizability is checked without a search, because the revisions of the store tell in which order operations took effect.
-Replayed in that order, (a) every answer must be right, and (b) an operation that was called after the answer to another one must
-come later. Both together are linearizability of the whole store (strict serializability of operations and transactions), checked
-in linear time. (a) also detects lost writes: the history must contain an acknowledged write at the revision of its answer.
+Replayed in that order, (a) every response must be right, and (b) an operation that was called after the response to another one
+must come later. Both together are linearizability of the whole store (strict serializability of operations and transactions),
+checked in linear time. (a) also detects lost writes: the history must contain an acknowledged write at the revision of its
+response.
 """
 
 from __future__ import annotations
@@ -92,7 +93,7 @@ class StateEquality:
             raise Violation(f"at applied index {applied_index} member {id} has {state}, member {first_id} had {known}")
 
 
-class LeaseEnds:
+class LeaseExpiry:
     """Checks what clients are told about their leases, which only the leader knows.
 
     A lease is reported as ended only after its revocation has been committed, and as alive only if the member that was asked had
@@ -113,7 +114,7 @@ class LeaseEnds:
     def has_seen_end(self, id: int, lease: int) -> bool:
         return lease in self._seen.get(id, {})
 
-    def see_answer(self, operation: Operation, *, is_alive: bool, had_seen_end: bool) -> None:
+    def see_response(self, operation: Operation, *, is_alive: bool, had_seen_end: bool) -> None:
         """had_seen_end: what `has_seen_end` returned for the asked member before the call."""
         if is_alive and had_seen_end:
             raise Violation(f"a lease that has ended is reported as alive: {operation}")
@@ -133,7 +134,7 @@ class Kind(IntEnum):
 
 
 class Operation:
-    """One call of one client. The fields up to `floor` are set before the call, the others from its answer."""
+    """One call of one client. The fields up to `floor` are set before the call, the others from its response."""
 
     __slots__ = ("kind", "client", "member", "key", "value", "expected", "lease", "begin_step", "floor",
                  "end_step", "revision", "succeeded", "mod_revision", "found", "error")  # fmt: skip
@@ -147,7 +148,7 @@ class Operation:
         self.expected = 0
         self.lease = 0
         self.begin_step = begin_step
-        self.floor = floor  # the newest revision in any answer before this call
+        self.floor = floor  # the newest revision in any response before this call
         self.end_step: int | None = None
         self.revision = 0
         self.succeeded = False
@@ -163,20 +164,20 @@ class Operation:
 
 
 class Linearizability:
-    """Takes answered operations, and checks each as soon as the history has reached its revision."""
+    """Takes completed operations, and checks each as soon as the history has reached its revision."""
 
     def __init__(self, history: ChangeHistory) -> None:
         self._history = history
         self._waiting: list[Operation] = []
-        self.newest_answered = 1
+        self.newest_acknowledged = 1
         self.checked = 0
 
-    def see_answer(self, operation: Operation) -> None:
-        """Checks the real-time order: an answer must not be older than any answer given before the call."""
+    def see_response(self, operation: Operation) -> None:
+        """Checks the real-time order: a response must not be older than any response given before the call."""
         if operation.kind is not Kind.STALE_READ and operation.kind is not Kind.RENEW:
             if operation.revision < operation.floor:
                 raise Violation(f"stale: {operation}")
-            self.newest_answered = max(self.newest_answered, operation.revision)
+            self.newest_acknowledged = max(self.newest_acknowledged, operation.revision)
         self._waiting.append(operation)
 
     def check(self) -> None:
@@ -228,7 +229,7 @@ def _replay_swap(history: ChangeHistory, operation: Operation) -> None:
     else:
         there = history.at(operation.key, operation.revision).mod_revision
         if there == operation.expected:
-            raise Violation(f"refused to swap, although the key was as expected ({there}): {operation}")
+            raise Violation(f"the swap failed, although the key was as expected ({there}): {operation}")
 
 
 def _replay_read(history: ChangeHistory, operation: Operation) -> None:
@@ -238,7 +239,7 @@ def _replay_read(history: ChangeHistory, operation: Operation) -> None:
 
 
 def _replay_nothing(history: ChangeHistory, operation: Operation) -> None:
-    """For grants and compactions, which create no revision, and questions about leases: checked when they were answered."""
+    """For grants and compactions, which create no revision, and lease requests, which are checked on completion."""
 
 
 _REPLAY: dict[Kind, Callable[[ChangeHistory, Operation], None]] = {

@@ -1,4 +1,4 @@
-"""The disk of a simulated machine. A power failure loses any part of what was not synced, in any order."""
+"""The disk of a simulated host. A power failure loses any part of what was not synced, in any order."""
 
 from __future__ import annotations
 

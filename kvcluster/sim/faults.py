@@ -1,7 +1,7 @@
-"""The faults of the simulator, and the random choice of when they happen.
+"""Fault injection for the simulator: the faults, and their random schedule.
 
-A fault is a function on the simulation's `Site`. Faults may overlap: a member may be stopped while the network is cut between the
-other two. Three members cannot work then; they must wait, and stay consistent.
+A fault is a function on the simulation's `FaultTarget`. Faults may overlap: a member may be stopped while the network is cut
+between the other two. Three members cannot work then; they must wait, and stay consistent.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
-from kvcluster.sim.host import CrashPoint, Host
+from kvcluster.sim.host import CrashPoint, SimulatedHost
 from kvcluster.sim.network import Network
 
 
-class Site(Protocol):
+class FaultTarget(Protocol):
     """The simulation, as far as faults need it. ids: of the members, which may have changed since the beginning; each has a
     host. now: the current step."""
 
@@ -26,7 +26,7 @@ class Site(Protocol):
     def ids(self) -> Sequence[int]: ...
 
     @property
-    def hosts(self) -> Mapping[int, Host]: ...
+    def hosts(self) -> Mapping[int, SimulatedHost]: ...
 
     def find_leader(self) -> int | None: ...
 
@@ -35,29 +35,29 @@ class Site(Protocol):
         another one. Nothing happens where etcd would reject that."""
 
 
-Fault = Callable[[Site, Random, Host], None]
+Fault = Callable[[FaultTarget, Random, SimulatedHost], None]
 """Affects mainly one host."""
 
 
-def isolate(site: Site, random: Random, host: Host) -> None:
+def isolate(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Cuts all links of the member."""
     deafen(site, random, host)
     mute(site, random, host)
 
 
-def deafen(site: Site, random: Random, host: Host) -> None:
+def deafen(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Cuts the links to the member: it receives nothing, so it campaigns, and the others receive its messages."""
     for other in site.ids:
         site.network.cut(other, host.id)
 
 
-def mute(site: Site, random: Random, host: Host) -> None:
+def mute(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Cuts the links from the member: a leader does not notice at once that the others receive nothing from it."""
     for other in site.ids:
         site.network.cut(host.id, other)
 
 
-def cut_one_link(site: Site, random: Random, host: Host) -> None:
+def cut_one_link(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Cuts the link between two members; both still reach the third."""
     others = [other for other in site.ids if other != host.id]
     if others:
@@ -66,73 +66,73 @@ def cut_one_link(site: Site, random: Random, host: Host) -> None:
         site.network.cut(other, host.id)
 
 
-def stop(site: Site, random: Random, host: Host) -> None:
+def stop(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.stop()
 
 
-def crash(site: Site, random: Random, host: Host) -> None:
+def crash(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Crashes the member in the middle of its next turn."""
     if host.is_up:
         host.crash_point = random.choice(list(CrashPoint))
 
 
-def restart_at_once(site: Site, random: Random, host: Host) -> None:
+def restart_at_once(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     if host.is_up:
         host.stop()
         host.start()
 
 
-def stop_all(site: Site, random: Random, host: Host) -> None:
+def stop_all(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Stops all members: a power failure."""
     for id in site.ids:
         site.hosts[id].stop()
 
 
-def restart_all(site: Site, random: Random, host: Host) -> None:
+def restart_all(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Restarts all members at about the same time, so that they all campaign."""
     for id in site.ids:
         site.hosts[id].stop()
         site.hosts[id].start()
 
 
-def pause(site: Site, random: Random, host: Host) -> None:
+def pause(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Stops the member's process for some steps; messages to it wait."""
     host.paused_until = site.now + random.randint(5, 120)
 
 
-def slow_clock(site: Site, random: Random, host: Host) -> None:
+def slow_clock(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.steps_per_tick = random.randint(4, 10)
 
 
-def fast_clock(site: Site, random: Random, host: Host) -> None:
+def fast_clock(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.steps_per_tick = 1
 
 
-def jump_clock(site: Site, random: Random, host: Host) -> None:
+def jump_clock(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Advances the member's clock by many ticks at once, as when a closed laptop is opened."""
     host.due_ticks += random.choice([3, 10, 100])
 
 
-def change_members(site: Site, random: Random, host: Host) -> None:
+def change_members(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     site.change_members(host.id, is_learner=random.random() < 0.5)
 
 
-def compact_log(site: Site, random: Random, host: Host) -> None:
+def compact_log(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Makes the member take a snapshot and drop its log, so that a member that lags needs the snapshot."""
     if host.member is not None:
         host.member.log.snapshot_now()
 
 
-def slow_disk(site: Site, random: Random, host: Host) -> None:
+def slow_disk(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.disk.sync_steps = random.choice([1, 3, 10, 40])
 
 
-def full_disk(site: Site, random: Random, host: Host) -> None:
+def full_disk(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """The member stays alive, but acknowledges nothing until there is space."""
     host.disk.is_full = True
 
 
-def broken_disk(site: Site, random: Random, host: Host) -> None:
+def broken_disk(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """The next sync fails, and with it the member."""
     host.disk.is_broken = True
 
@@ -170,7 +170,7 @@ class FaultOptions:
     names: tuple[str, ...] = field(default_factory=lambda: tuple(FAULTS))
 
 
-class Faults:
+class FaultInjector:
     """Decides in each step whether a fault happens, and whether everything is repaired."""
 
     def __init__(self, random: Random, options: FaultOptions) -> None:
@@ -180,7 +180,7 @@ class Faults:
         self._repair_at: int | None = None
         self.count = 0
 
-    def step(self, now: int, site: Site) -> str | None:
+    def step(self, now: int, site: FaultTarget) -> str | None:
         """Breaks or repairs something, and returns a description for the trace; None if nothing happened."""
         if self._repair_at is not None and now >= self._repair_at:
             self._repair_at = None
@@ -199,7 +199,7 @@ class Faults:
         return f"{name} {id}"
 
 
-def repair(site: Site) -> None:
+def repair(site: FaultTarget) -> None:
     """Restores all links, disks, clocks and members."""
     site.network.heal()
     for id in site.ids:

@@ -1,7 +1,7 @@
 """The history of the simulated store, recorded by watchers on all members, which must agree.
 
 Every member has a watcher of all keys. The first to report a revision writes it into the history; all others must report the
-same. So the history comes only from the public interface, and answers to clients (checkers.py) are compared with what a real
+same. So the history comes only from the public interface, and responses to clients (checkers.py) are compared with what a real
 watcher would see.
 
 Checked for each member are etcd's watch guarantees: events are ordered, unique, reliable (no revision is left out) and atomic
@@ -17,10 +17,10 @@ from kvcluster import pb
 
 
 class Violation(AssertionError):
-    """The cluster broke a guarantee; the text says which and how. Running the seed again reproduces it."""
+    """The cluster broke a guarantee; the message says which and how. Running the seed again reproduces it."""
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """One event: value is None for a delete."""
 
     key: bytes
@@ -30,18 +30,18 @@ class Change(NamedTuple):
     lease: int
 
 
-def decode_changes(events: bytes) -> dict[int, tuple[Change, ...]]:
+def decode_changes(events: bytes) -> dict[int, tuple[KeyChange, ...]]:
     """The events of a WatchResponse by revision."""
-    changes: dict[int, tuple[Change, ...]] = {}
+    changes: dict[int, tuple[KeyChange, ...]] = {}
     for event in pb.WatchResponse.FromString(events).events:
         kv = event.kv
         value = kv.value if event.type == pb.Event.PUT else None
-        change = Change(kv.key, value, kv.create_revision, kv.version, kv.lease)
+        change = KeyChange(kv.key, value, kv.create_revision, kv.version, kv.lease)
         changes[kv.mod_revision] = (*changes.get(kv.mod_revision, ()), change)
     return changes
 
 
-class Written(NamedTuple):
+class KeyState(NamedTuple):
     """The state of a key after some revision."""
 
     mod_revision: int
@@ -53,11 +53,11 @@ class ChangeHistory:
 
     def __init__(self) -> None:
         self.last_revision = 1
-        self._changes: dict[int, tuple[Change, ...]] = {}
-        self._keys: dict[bytes, list[Written]] = {}
+        self._changes: dict[int, tuple[KeyChange, ...]] = {}
+        self._keys: dict[bytes, list[KeyState]] = {}
         self._values: dict[bytes, int] = {}
 
-    def record(self, who: str, revision: int, changes: tuple[Change, ...]) -> None:
+    def record(self, who: str, revision: int, changes: tuple[KeyChange, ...]) -> None:
         """Adds the changes that member `who` reported. Raises Violation if another report differs."""
         known = self._changes.get(revision)
         if known is not None:
@@ -69,27 +69,27 @@ class ChangeHistory:
         self.last_revision = revision
         self._changes[revision] = changes
         for change in changes:
-            self._keys.setdefault(change.key, []).append(Written(revision, change.value))
+            self._keys.setdefault(change.key, []).append(KeyState(revision, change.value))
             if change.value is not None:
                 first = self._values.setdefault(change.value, revision)
                 if first != revision:
                     raise Violation(f"value {change.value!r} was written at {first} and again at {revision}")
 
-    def changes(self, revision: int) -> tuple[Change, ...]:
+    def changes(self, revision: int) -> tuple[KeyChange, ...]:
         """The changes of a revision; () for 1."""
         return self._changes.get(revision, ())
 
-    def at(self, key: bytes, revision: int) -> Written:
+    def at(self, key: bytes, revision: int) -> KeyState:
         """The key after `revision`; mod_revision is 0 if it did not exist."""
-        found = Written(0, None)
+        found = KeyState(0, None)
         for written in reversed(self._keys.get(key, [])):
             if written.mod_revision <= revision:
                 found = written
                 break
-        return Written(0, None) if found.value is None else found
+        return KeyState(0, None) if found.value is None else found
 
 
-class MemberStory:
+class EventSequence:
     """Checks the order of events from one member's watcher; a restart begins a new sequence."""
 
     def __init__(self, history: ChangeHistory, who: str) -> None:
@@ -101,7 +101,7 @@ class MemberStory:
         """The watcher starts: its first event must be of the revision after `last_revision`."""
         self.last_revision = last_revision
 
-    def add(self, changes: dict[int, tuple[Change, ...]]) -> None:
+    def add(self, changes: dict[int, tuple[KeyChange, ...]]) -> None:
         """Adds a delivery of whole revisions. Raises Violation."""
         for revision, of_revision in changes.items():
             expected = None if self.last_revision is None else self.last_revision + 1

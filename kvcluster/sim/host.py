@@ -1,4 +1,4 @@
-"""One simulated machine: runs a member with its disk and clock.
+"""One simulated host: runs a member with its disk and clock.
 
     UP ──stop, crash──▶ DOWN ──start──▶ UP        only the disk survives, without a part of what was not synced
     UP ──pause──▶ PAUSED ──time over──▶ UP        the process does not run; messages to it wait
@@ -17,10 +17,18 @@ from dataclasses import replace
 from enum import IntEnum
 
 from kvcluster.errors import EtcdError
-from kvcluster.member import LeaseAnswer, Member, MemberConfig, MemberRecord, MembershipChange, PeerMessage, membership
+from kvcluster.member import (
+    LeaseResponse,
+    Member,
+    MemberConfig,
+    MemberRecord,
+    MembershipChange,
+    PeerMessage,
+    membership,
+)
 from kvcluster.raft import Entry, Message, MessageType, Ready
 from kvcluster.sim.disk import Disk
-from kvcluster.sim.history import ChangeHistory, MemberStory, Violation, decode_changes
+from kvcluster.sim.history import ChangeHistory, EventSequence, Violation, decode_changes
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import Subscription
 
@@ -44,7 +52,7 @@ class _Crash(Exception):
     """Raised when the member reaches its crash point."""
 
 
-class Host:
+class SimulatedHost:
     """The simulation calls `step` once per step, and `receive` for each arriving message."""
 
     def __init__(
@@ -64,7 +72,7 @@ class Host:
         """Ticks by which the clock has jumped; all of them pass in the next step."""
         self.paused_until = 0
         self.crash_point: CrashPoint | None = None
-        self.story: MemberStory | None = None
+        self.sequence: EventSequence | None = None
         self._history = history
         self._send = send
         self._see_committed = see_committed
@@ -85,11 +93,11 @@ class Host:
             self.storage = self._open_log()
             self.config = replace(self.config, incarnation=self.config.incarnation + 1)
             self.member = Member(self.config, self.storage)
-            self.story = MemberStory(self._history, f"member {self.id}")
+            self.sequence = EventSequence(self._history, f"member {self.id}")
             self._subscribe(2)
 
     def stop(self) -> None:
-        """Cuts the power, perhaps while something is being written. Pending calls stay unanswered."""
+        """Cuts the power, perhaps while something is being written. Pending calls get no response."""
         if self.member is not None:
             self.disk.is_broken = True
             with suppress(OSError):
@@ -97,7 +105,7 @@ class Host:
             self.disk.is_broken = False
             self.disk.lose_power()
         self.member = None
-        self.story = None
+        self.sequence = None
         self._subscription = self._resubscribe_from = None
         self._unsynced = None
         self._inbox.clear()
@@ -105,14 +113,14 @@ class Host:
 
     @property
     def is_up(self) -> bool:
-        """Whether the machine is on; its process may be paused."""
+        """Whether the host is on; its process may be paused."""
         return self.member is not None
 
     def is_running(self, now: int) -> bool:
         return self.member is not None and now >= self.paused_until
 
     def receive(self, message: PeerMessage) -> None:
-        """Keeps a message for the next turn; it is lost if the machine is down."""
+        """Keeps a message for the next turn; it is lost if the host is down."""
         if self.member is not None:
             self._inbox.append(message)
 
@@ -192,20 +200,20 @@ class Host:
         if self.crash_point is point:
             raise _Crash
 
-    # ---- the hub's EventReceiver, always with room ----
+    # ---- the hub's EventReceiver, which is never full ----
 
     def _subscribe(self, start_revision: int) -> None:
-        assert self.member is not None and self.story is not None
+        assert self.member is not None and self.sequence is not None
         self._resubscribe_from = None
-        self.story.begin(start_revision - 1)
+        self.sequence.begin(start_revision - 1)
         self._subscription = self.member.hub.subscribe(EVERYTHING, EVERYTHING, start_revision, receiver=self)
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         """Decodes the events as a client would, and checks them. Raises Violation."""
         changes = decode_changes(events)
         assert sum(map(len, changes.values())) == count and max(changes) <= revision
-        assert self.story is not None
-        self.story.add(changes)
+        assert self.sequence is not None
+        self.sequence.add(changes)
         return True
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
@@ -232,8 +240,8 @@ def change_members(leader: Member, id: int, *, size: int, is_learner: bool, is_u
     known = leader.membership
     names = {record.id: record.name for record in leader.members() if record.name}
 
-    def promote(answer: LeaseAnswer | EtcdError) -> None:
-        is_in_sync = isinstance(answer, LeaseAnswer) and answer.ttl_s == 1
+    def promote(response: LeaseResponse | EtcdError) -> None:
+        is_in_sync = isinstance(response, LeaseResponse) and response.ttl_s == 1
         with suppress(EtcdError):
             _propose(leader, membership.promote(known, names, id, is_in_sync))
 
@@ -241,8 +249,8 @@ def change_members(leader: Member, id: int, *, size: int, is_learner: bool, is_u
         leader.leader_requests.is_in_sync(id, promote)
         return
     with suppress(EtcdError):
-        if len(known.seats) <= size:
-            new = build_record(max([*known.seats, *known.removed]) + 1)
+        if len(known.members) <= size:
+            new = build_record(max([*known.members, *known.removed]) + 1)
             _propose(leader, membership.add(known, names, new.id, new.peer_urls, is_learner, is_up))
         elif id != leader.id or len(known.voters) != 2:
             # A leader that removes itself from two may stop before the other one knows that it is the only voter now.

@@ -1,4 +1,4 @@
-"""Simulated network between members: it loses, delays, duplicates and reorders messages, and cuts links, all by the seed.
+"""The simulated network: drops, delays, duplicates and reorders messages, and cuts links, all by the seed.
 
 Messages are encoded as for sockets, so the codec is tested too. Time is counted in steps of the simulation. Delays vary, so
 messages overtake each other. A cut affects one direction; a partition consists of several cuts. Messages in flight when a link is

@@ -1,15 +1,15 @@
 """Simulates a whole cluster in one loop, reproducible by its seed.
 
 Complete members (kvcluster.member) run with a simulated network, simulated clocks and injected faults. No code here reads a
-clock, a file or the system's random numbers. Each part has its own random stream, seeded with its name, so that changing the
-fault rate does not change what the clients do. The same seed gives the same trace on every machine and for any PYTHONHASHSEED;
-compare `Report.trace_hash`.
+clock, a file or the system's random numbers. Each component has its own random stream, seeded with its name, so that changing the
+fault rate does not change what the clients do. The same seed gives the same trace on every host and for any PYTHONHASHSEED;
+compare `SimulationReport.trace_hash`.
 
 In each step:
     faults happen or are repaired · clients call · the network delivers · every host runs · checkers compare
 
-After the last step all faults end. The cluster must then recover within a limited time and answer all calls, and its members must
-be equal.
+After the last step all faults end. The cluster must then recover within a limited time and complete all calls, and its members
+must be equal.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from random import Random
 
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage
 from kvcluster.raft import Entry, Role
-from kvcluster.sim.checkers import ElectionSafety, LeaseEnds, Linearizability, LogMatching, StateEquality
+from kvcluster.sim.checkers import ElectionSafety, LeaseExpiry, Linearizability, LogMatching, StateEquality
 from kvcluster.sim.disk import Disk
-from kvcluster.sim.faults import FaultOptions, Faults, repair
+from kvcluster.sim.faults import FaultInjector, FaultOptions, repair
 from kvcluster.sim.history import ChangeHistory, Violation
-from kvcluster.sim.host import Host, build_record, change_members
+from kvcluster.sim.host import SimulatedHost, build_record, change_members
 from kvcluster.sim.network import Network, NetworkOptions
-from kvcluster.sim.watchers import Watcher
-from kvcluster.sim.workload import Workload, WorkloadOptions
+from kvcluster.sim.watchers import SimulatedWatcher
+from kvcluster.sim.workload import SimulatedWorkload, WorkloadOptions
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,7 +52,7 @@ class SimulationOptions:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Report:
+class SimulationReport:
     """Counts of a run without a violation."""
 
     seed: int
@@ -91,37 +91,39 @@ class Simulation:
         self.log_matching = LogMatching()
         self.state_equality = StateEquality()
         self.linearizability = Linearizability(self.history)
-        self.lease_ends = LeaseEnds()
+        self.lease_expiry = LeaseExpiry()
         self.network = Network(self._stream("network"), self.options.network)
-        self.faults = Faults(self._stream("faults"), self.options.faults)
+        self.faults = FaultInjector(self._stream("faults"), self.options.faults)
         self._ids = list(range(1, self.options.members + 1))
         self._membership_version = 0
         records = tuple(build_record(id) for id in self._ids)
         self.hosts = {id: self._build_host(id, records) for id in self._ids}
-        self.workload = Workload(
-            self._stream("workload"), self.options.workload, self, self.linearizability, self.lease_ends
+        self.workload = SimulatedWorkload(
+            self._stream("workload"), self.options.workload, self, self.linearizability, self.lease_expiry
         )
         watching = self._stream("watchers")
-        self.watchers = [Watcher(watching, self, self.history, number) for number in range(self.options.watchers)]
+        self.watchers = [
+            SimulatedWatcher(watching, self, self.history, number) for number in range(self.options.watchers)
+        ]
         self._seen: dict[int, tuple[Member, Role, int, int, int]] = {}
         self._states: dict[int, tuple[int, int, int, bytes]] = {}  # at the applied index in _seen
 
     def _stream(self, name: str) -> Random:
-        # Random uses SHA-512 for seeds that are text, so they do not depend on PYTHONHASHSEED as hash() does.
+        # Random uses SHA-512 for string seeds, so they do not depend on PYTHONHASHSEED as hash() does.
         return Random(f"{self.seed} {name}")
 
-    def _build_host(self, id: int, records: tuple[MemberRecord, ...], joins_cluster_id: int = 0) -> Host:
+    def _build_host(self, id: int, records: tuple[MemberRecord, ...], joins_cluster_id: int = 0) -> SimulatedHost:
         config = build_member_config(id, records, self.seed, self.options, joins_cluster_id)
         sync_steps = self._stream(f"disk speed {id}").randint(0, self.options.max_sync_steps)
         disk = Disk(self._stream(f"disk {id}"), sync_steps)
-        return Host(config, disk, self.history, self._send, self._see_committed)
+        return SimulatedHost(config, disk, self.history, self._send, self._see_committed)
 
     def _send(self, messages: Sequence[PeerMessage]) -> None:
         self.network.send(self.now, messages)
 
     def _see_committed(self, id: int, entries: list[Entry]) -> None:
         self.log_matching.see_committed(id, entries)
-        self.lease_ends.see_committed(id, entries)
+        self.lease_expiry.see_committed(id, entries)
 
     def note(self, text: str) -> None:
         """Adds a line to the trace."""
@@ -132,14 +134,14 @@ class Simulation:
 
     # ---- the run ----
 
-    def run(self) -> Report:
+    def run(self) -> SimulationReport:
         """Raises Violation."""
         for host in self.hosts.values():
             host.start()
         for _ in range(self.options.steps):
             self.step()
         self._recover()
-        return Report(
+        return SimulationReport(
             seed=self.seed,
             steps=self.options.steps,
             elections=self.election_safety.elections,
@@ -153,7 +155,7 @@ class Simulation:
         )
 
     def step(self, *, faults: bool = True, call: float | None = None) -> None:
-        """Runs one step of all parts. call: as in WorkloadOptions, for this step."""
+        """Runs one step of all components. call: as in WorkloadOptions, for this step."""
         self.now += 1
         if faults:
             broken = self.faults.step(self.now, self)
@@ -173,7 +175,7 @@ class Simulation:
         if self.now % self.options.compare_logs_every == 0:
             self._compare_logs()
 
-    def _observe(self, id: int, host: Host) -> None:
+    def _observe(self, id: int, host: SimulatedHost) -> None:
         """Passes the changes of a member in its turn to the checkers."""
         member = host.member
         if member is None:
@@ -200,7 +202,7 @@ class Simulation:
         self.note(f"member {id} {role.name} term {term} leader {leader} applied {applied} {self._states[id][:3]}")
 
     def _follow_membership(self, member: Member) -> None:
-        """Starts machines for new members. A removed member stops when it has applied its removal, or at the end of the run."""
+        """Starts hosts for new members. A removed member stops when it has applied its removal, or at the end of the run."""
         self._membership_version = member.membership.version
         records = member.members()
         self._ids = [record.id for record in records]
@@ -222,7 +224,7 @@ class Simulation:
             host.paused_until = 0
             host.crash_point = None
         acknowledged = self.workload.acknowledged
-        self._run_until(lambda: self.workload.acknowledged > acknowledged + 20, "clients are not answered", call=1.0)
+        self._run_until(lambda: self.workload.acknowledged > acknowledged + 20, "clients get no responses", call=1.0)
         self._run_until(lambda: self.workload.is_idle, "calls stay pending")
         self._run_until(self._is_settled, "members do not become equal")
         self._compare_logs()
@@ -250,13 +252,13 @@ class Simulation:
         if any(member is None for member in members) or self.find_leader() is None:
             return False
         applied = [(member.applied_index, member.commit_index) for member in members if member is not None]
-        told = [host.story.last_revision for host in hosts if host.story is not None]
+        told = [host.sequence.last_revision for host in hosts if host.sequence is not None]
         told += [watcher.revision for watcher in self.watchers]
         return all(pair == (applied[0][0], applied[0][0]) for pair in applied) and all(
             revision == self.history.last_revision for revision in told
         )
 
-    # ---- Site and Gate ----
+    # ---- FaultTarget and MemberAccess ----
 
     @property
     def ids(self) -> Sequence[int]:

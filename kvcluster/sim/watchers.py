@@ -13,27 +13,27 @@ from __future__ import annotations
 from random import Random
 
 from kvcluster.member import Member
-from kvcluster.sim.history import Change, ChangeHistory, Violation, decode_changes
-from kvcluster.sim.workload import Gate
+from kvcluster.sim.history import ChangeHistory, KeyChange, Violation, decode_changes
+from kvcluster.sim.workload import MemberAccess
 from kvcluster.watch import Subscription
 
 RANGES = [(b"\0", b"\0"), (b"r0", b""), (b"l", b"m")]
 """(key, range_end): all keys, the first register, the keys with leases."""
 
 
-class Watcher:
+class SimulatedWatcher:
     """Implements the hub's EventReceiver. The simulation calls `step` once per step, before the members run."""
 
-    def __init__(self, random: Random, gate: Gate, history: ChangeHistory, number: int) -> None:
+    def __init__(self, random: Random, members: MemberAccess, history: ChangeHistory, number: int) -> None:
         self._random = random
-        self._gate = gate
+        self._members = members
         self._history = history
         self._name = f"watcher {number}"
         self._key, self._range_end = RANGES[number % len(RANGES)]
         self._member: Member | None = None
         self._subscription: Subscription | None = None
-        self._has_room = True
-        self._events: dict[int, tuple[Change, ...]] = {}
+        self._has_capacity = True
+        self._events: dict[int, tuple[KeyChange, ...]] = {}
         self._checked_revision = 1
         self.revision = 1
         """All events up to this revision have arrived, according to the members."""
@@ -41,11 +41,11 @@ class Watcher:
     def step(self, *, is_calm: bool) -> None:
         """Moves, pauses or resumes. is_calm: never pauses, and moves only if the member is down."""
         member, random = self._member, self._random
-        if member is None or self._gate.find_member(member.id) is not member:
+        if member is None or self._members.find_member(member.id) is not member:
             self._move()
         elif is_calm or random.random() < 0.1:
-            self._has_room = is_calm or not self._has_room
-            if self._has_room and self._subscription is not None:
+            self._has_capacity = is_calm or not self._has_capacity
+            if self._has_capacity and self._subscription is not None:
                 member.hub.resume(self._subscription)
         elif random.random() < 0.02:
             self._move()
@@ -57,7 +57,7 @@ class Watcher:
         if self._member is not None and self._subscription is not None:
             self._member.hub.cancel(self._subscription)
         self._subscription = None
-        self._member = self._gate.find_member(self._random.choice(self._gate.ids))
+        self._member = self._members.find_member(self._random.choice(self._members.ids))
         if self._member is None:
             return
         start_revision = self.revision + 1
@@ -103,7 +103,7 @@ class Watcher:
     # ---- EventReceiver ----
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
-        if not self._has_room:
+        if not self._has_capacity:
             return False
         changes = decode_changes(events)
         if min(changes) <= self.revision:

@@ -1,8 +1,9 @@
 """The simulated clients: a few, each with one call at a time, on few keys, so that their calls conflict.
 
-A client calls the same member until a call fails. It waits for an answer for a limited number of steps; after that the result is
-unknown, as after a lost connection: the call may still take effect, once. Every value that is put is unique in the run. Answers
-go to the Linearizability checker. Calls without an answer are not checked, but appear in the history if they took effect.
+A client calls the same member until a call fails. It waits for a response for a limited number of steps; after that the
+result is unknown, as after a lost connection: the call may still take effect, once. Every value that is put is unique
+in the run. Responses go to the Linearizability checker. Calls without a response are not checked, but appear in the
+history if they took effect.
 
 Keys b"r0".. are registers (put, delete, swap, read). Keys b"l0".. belong to leases, which expire by themselves.
 """
@@ -16,12 +17,12 @@ from typing import Protocol
 
 from kvcluster import pb
 from kvcluster.errors import EtcdError
-from kvcluster.member import Applied, LeaseAnswer, Member, ops
-from kvcluster.sim.checkers import Kind, LeaseEnds, Linearizability, Operation
+from kvcluster.member import Applied, LeaseResponse, Member, ops
+from kvcluster.sim.checkers import Kind, LeaseExpiry, Linearizability, Operation
 from kvcluster.sim.history import Violation
 
 
-class Gate(Protocol):
+class MemberAccess(Protocol):
     """Gives clients access to members."""
 
     @property
@@ -52,7 +53,7 @@ class WorkloadOptions:
     )
 
 
-class Client:
+class SimulatedClient:
     """One caller. `seen`: the mod_revision of each register when it was last read, which its swaps expect."""
 
     __slots__ = ("number", "member", "pending", "seen", "lease", "asked_lease", "calls")
@@ -68,18 +69,23 @@ class Client:
         self.calls = 0
 
 
-class Workload:
-    """Runs all clients, and counts acknowledged, rejected and unanswered calls."""
+class SimulatedWorkload:
+    """Runs all clients, and counts acknowledged, rejected and timed-out calls."""
 
     def __init__(
-        self, random: Random, options: WorkloadOptions, gate: Gate, checker: Linearizability, lease_ends: LeaseEnds
+        self,
+        random: Random,
+        options: WorkloadOptions,
+        members: MemberAccess,
+        checker: Linearizability,
+        lease_expiry: LeaseExpiry,
     ) -> None:
         self._random = random
         self._options = options
-        self._gate = gate
+        self._members = members
         self._checker = checker
-        self._lease_ends = lease_ends
-        self._clients = [Client(n, gate.ids[n % len(gate.ids)]) for n in range(options.clients)]
+        self._lease_ends = lease_expiry
+        self._clients = [SimulatedClient(n, members.ids[n % len(members.ids)]) for n in range(options.clients)]
         self._kinds = [kind for kind, _ in options.weights]
         self._weights = [weight for _, weight in options.weights]
         self.acknowledged = self.rejected = self.unknown = 0
@@ -96,42 +102,42 @@ class Workload:
             pending = client.pending
             if pending is not None and now - pending.begin_step > self._options.timeout_steps:
                 client.pending = None
-                client.member = self._random.choice(self._gate.ids)
+                client.member = self._random.choice(self._members.ids)
                 self.unknown += 1
                 lines.append(f"unknown {pending!r}")
             if client.pending is None and self._random.random() < call:
                 self._call(client, now)
         return lines
 
-    def _call(self, client: Client, now: int) -> None:
-        member = self._gate.find_member(client.member)
+    def _call(self, client: SimulatedClient, now: int) -> None:
+        member = self._members.find_member(client.member)
         if member is None:
-            client.member = self._random.choice(self._gate.ids)
+            client.member = self._random.choice(self._members.ids)
             return
         (kind,) = self._random.choices(self._kinds, self._weights)
         if client.lease != client.asked_lease:
             kind = Kind.RENEW
-        operation = Operation(kind, client.number, client.member, now, self._checker.newest_answered)
+        operation = Operation(kind, client.number, client.member, now, self._checker.newest_acknowledged)
         operation.key = b"r%d" % self._random.randrange(self._options.registers)
         client.pending = operation
         client.calls += 1
         operation.value = b"%d.%d" % (client.number, client.calls)
         _CALLS[kind](self, client, member, operation)
 
-    # One method for each kind of call: builds the request bytes and interprets the answer.
+    # One method for each kind of call: builds the request bytes and interprets the response.
 
-    def _put(self, client: Client, member: Member, operation: Operation) -> None:
+    def _put(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
         if client.lease and self._random.random() < 0.3:
             operation.key = b"l%d" % self._random.randrange(self._options.leased_keys)
             operation.lease = client.lease
         request = pb.PutRequest(key=operation.key, value=operation.value, lease=operation.lease)
-        self._propose(client, member, operation, ops.PUT, request.SerializeToString(), _understand_put)
+        self._propose(client, member, operation, ops.PUT, request.SerializeToString(), _record_put)
 
-    def _delete(self, client: Client, member: Member, operation: Operation) -> None:
+    def _delete(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
         request = pb.DeleteRangeRequest(key=operation.key)
-        self._propose(client, member, operation, ops.DELETE_RANGE, request.SerializeToString(), _understand_delete)
+        self._propose(client, member, operation, ops.DELETE_RANGE, request.SerializeToString(), _record_delete)
 
-    def _swap(self, client: Client, member: Member, operation: Operation) -> None:
+    def _swap(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
         operation.expected = client.seen.get(operation.key, 0)
         compare = pb.Compare(
             key=operation.key,
@@ -141,100 +147,100 @@ class Workload:
         )
         put = pb.RequestOp(request_put=pb.PutRequest(key=operation.key, value=operation.value))
         request = pb.TxnRequest(compare=[compare], success=[put])
-        self._propose(client, member, operation, ops.TXN, request.SerializeToString(), _understand_txn)
+        self._propose(client, member, operation, ops.TXN, request.SerializeToString(), _record_txn)
 
-    def _grant(self, client: Client, member: Member, operation: Operation) -> None:
+    def _grant(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
         operation.lease = 1 + client.number * 100_000 + client.calls
         request = pb.LeaseGrantRequest(ID=operation.lease, TTL=self._random.randint(2, 6))
-        self._propose(client, member, operation, ops.LEASE_GRANT, request.SerializeToString(), _understand_nothing)
+        self._propose(client, member, operation, ops.LEASE_GRANT, request.SerializeToString(), _record_nothing)
 
-    def _compact(self, client: Client, member: Member, operation: Operation) -> None:
-        revision = max(1, self._checker.newest_answered - self._random.randint(0, 20))
+    def _compact(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
+        revision = max(1, self._checker.newest_acknowledged - self._random.randint(0, 20))
         request = pb.CompactionRequest(revision=revision)
-        self._propose(client, member, operation, ops.COMPACT, request.SerializeToString(), _understand_nothing)
+        self._propose(client, member, operation, ops.COMPACT, request.SerializeToString(), _record_nothing)
 
-    def _renew(self, client: Client, member: Member, operation: Operation) -> None:
+    def _renew(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
         """Renews the client's lease, or asks for its remaining time, at any member: clients spread their calls."""
-        member = self._gate.find_member(self._gate.ids[client.calls % len(self._gate.ids)]) or member
+        member = self._members.find_member(self._members.ids[client.calls % len(self._members.ids)]) or member
         operation.member = member.id
         lease = operation.lease = client.asked_lease = client.lease
         had_seen_end = self._lease_ends.has_seen_end(member.id, lease)
-        answered = _Once(operation)
+        completed = _Once(operation)
 
-        def done(answer: LeaseAnswer | EtcdError) -> None:
-            answered.now()
-            if isinstance(answer, LeaseAnswer) and lease:
-                is_alive = answer.granted_ttl_s > 0
-                self._lease_ends.see_answer(operation, is_alive=is_alive, had_seen_end=had_seen_end)
+        def done(response: LeaseResponse | EtcdError) -> None:
+            completed.now()
+            if isinstance(response, LeaseResponse) and lease:
+                is_alive = response.granted_ttl_s > 0
+                self._lease_ends.see_response(operation, is_alive=is_alive, had_seen_end=had_seen_end)
                 if not is_alive and client.lease == lease:
                     client.lease = client.asked_lease = 0
-            self._answer(client, operation, answer if isinstance(answer, EtcdError) else None)
+            self._complete(client, operation, response if isinstance(response, EtcdError) else None)
 
         requests = member.leader_requests
         (requests.renew if client.calls % 2 else requests.time_to_live)(lease or 1, done)
 
-    def _read(self, client: Client, member: Member, operation: Operation) -> None:
-        answered = _Once(operation)
+    def _read(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
+        completed = _Once(operation)
 
         def done(error: Exception | None) -> None:
-            answered.now()
+            completed.now()
             if error is None:
                 _look(member, operation)
-            self._answer(client, operation, error)
+            self._complete(client, operation, error)
 
         member.read_barrier(done)
 
-    def _stale_read(self, client: Client, member: Member, operation: Operation) -> None:
+    def _stale_read(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
         _look(member, operation)
-        self._answer(client, operation, None)
+        self._complete(client, operation, None)
 
     def _propose(
         self,
-        client: Client,
+        client: SimulatedClient,
         member: Member,
         operation: Operation,
         op: int,
         payload: bytes,
-        understand: Callable[[Operation, Applied], None],
+        record: Callable[[Operation, Applied], None],
     ) -> None:
-        answered = _Once(operation)
+        completed = _Once(operation)
 
         def done(applied: Applied) -> None:
-            answered.now()
+            completed.now()
             if applied.error is None:
                 operation.revision = applied.revision
-                understand(operation, applied)
-            self._answer(client, operation, applied.error)
+                record(operation, applied)
+            self._complete(client, operation, applied.error)
 
         member.propose(op, payload, done)
 
-    def _answer(self, client: Client, operation: Operation, error: Exception | None) -> None:
-        """Handles an answer. If the client has given up the call, the answer is ignored."""
+    def _complete(self, client: SimulatedClient, operation: Operation, error: Exception | None) -> None:
+        """Handles a response. If the client has given up the call, the response is ignored."""
         if client.pending is not operation:
             return
         client.pending = None
         operation.error = error
         if error is not None:
             self.rejected += 1
-            client.member = self._random.choice(self._gate.ids)
+            client.member = self._random.choice(self._members.ids)
             return
         self.acknowledged += 1
-        self._checker.see_answer(operation)
+        self._checker.see_response(operation)
         if operation.kind is Kind.READ:
             client.seen[operation.key] = operation.mod_revision
         elif operation.kind is Kind.GRANT:
             client.lease = operation.lease
 
 
-_CALLS: dict[Kind, Callable[[Workload, Client, Member, Operation], None]] = {
-    Kind.PUT: Workload._put,
-    Kind.DELETE: Workload._delete,
-    Kind.SWAP: Workload._swap,
-    Kind.READ: Workload._read,
-    Kind.STALE_READ: Workload._stale_read,
-    Kind.GRANT: Workload._grant,
-    Kind.COMPACT: Workload._compact,
-    Kind.RENEW: Workload._renew,
+_CALLS: dict[Kind, Callable[[SimulatedWorkload, SimulatedClient, Member, Operation], None]] = {
+    Kind.PUT: SimulatedWorkload._put,
+    Kind.DELETE: SimulatedWorkload._delete,
+    Kind.SWAP: SimulatedWorkload._swap,
+    Kind.READ: SimulatedWorkload._read,
+    Kind.STALE_READ: SimulatedWorkload._stale_read,
+    Kind.GRANT: SimulatedWorkload._grant,
+    Kind.COMPACT: SimulatedWorkload._compact,
+    Kind.RENEW: SimulatedWorkload._renew,
 }
 
 
@@ -249,7 +255,7 @@ class _Once:
 
     def now(self) -> None:
         if self._was_called:
-            raise Violation(f"answered twice: {self._operation}")
+            raise Violation(f"completed twice: {self._operation}")
         self._was_called = True
 
 
@@ -261,17 +267,17 @@ def _look(member: Member, operation: Operation) -> None:
         operation.found = kv.value
 
 
-def _understand_put(operation: Operation, applied: Applied) -> None:
+def _record_put(operation: Operation, applied: Applied) -> None:
     operation.succeeded = True
 
 
-def _understand_delete(operation: Operation, applied: Applied) -> None:
+def _record_delete(operation: Operation, applied: Applied) -> None:
     operation.succeeded = pb.DeleteRangeResponse.FromString(applied.body).deleted > 0
 
 
-def _understand_txn(operation: Operation, applied: Applied) -> None:
+def _record_txn(operation: Operation, applied: Applied) -> None:
     operation.succeeded = pb.TxnResponse.FromString(applied.body).succeeded
 
 
-def _understand_nothing(operation: Operation, applied: Applied) -> None:
+def _record_nothing(operation: Operation, applied: Applied) -> None:
     operation.succeeded = True

@@ -1,6 +1,6 @@
-"""Time. Each module can be used on its own.
+"""Clocks, backoff and latency histograms. Each module can be used on its own.
 
-clock            injectable clocks, and pauses between attempts
+clock            injectable clocks, and exponential backoff
 virtual_clock    a clock that tests control
-histogram        counts of durations, for metrics
+histogram        latency histograms, for metrics
 """

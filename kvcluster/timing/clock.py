@@ -1,6 +1,6 @@
-"""Clocks that are passed in, so that tests control time: they have others than the `SystemClock` of servers.
+"""Injectable clocks and exponential backoff. Upstream: k8s.io/utils/clock.
 
-Pure packages take no clock; they count ticks.
+Servers use `SystemClock`; tests pass their own clock to control time. Pure packages take no clock; they count ticks.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ import time
 from typing import Protocol
 
 
-def back_off_s(failures: int, first_s: float, last_s: float) -> float:
-    """The pause before the next attempt: `first_s` after the first failure, doubled for each further one, at most `last_s`."""
+def backoff_s(failures: int, first_s: float, last_s: float) -> float:
+    """Returns the exponential backoff: `first_s` after the first failure, then doubling up to `last_s`."""
     return min(first_s * 2.0 ** min(failures - 1, 64), last_s) if failures else 0.0  # 2.0 ** 2000 raises OverflowError
 
 
 class Clock(Protocol):
-    """Seconds since the epoch, and monotonic seconds."""
+    """A source of wall-clock time, in seconds since the epoch, and of monotonic time."""
 
     def now_s(self) -> float: ...
 

@@ -1,4 +1,4 @@
-"""Counts durations by size, for metrics, in etcd's buckets."""
+"""Latency histograms for Prometheus metrics, with etcd's buckets."""
 
 from __future__ import annotations
 
@@ -15,8 +15,12 @@ NETWORK_LIMITS_S = READ_LIMITS_S[:16]
 """0.1 ms to 3.3 s."""
 
 
-class Durations:
-    """The durations of one kind of work. They may be measured on one thread and read on another. limits_s: of the buckets."""
+class Histogram:
+    """The latencies of one kind of operation. One thread may record them while another reads them.
+
+    Args:
+        limits_s: The upper bounds of the buckets, in seconds.
+    """
 
     def __init__(self, limits_s: tuple[float, ...]) -> None:
         self._limits_s = limits_s
@@ -36,8 +40,11 @@ class Durations:
         self.sum_s += taken_s
 
     def buckets(self, count: int = 0) -> list[tuple[str, float]]:
-        """(upper limit in seconds, number of durations up to it), as in Prometheus' histograms. count: of all durations, if the
-        shortest are not measured."""
+        """Returns Prometheus' cumulative buckets, as (upper bound in seconds, number of observations).
+
+        Args:
+            count: The total number of operations, if the fastest ones are not measured.
+        """
         limits = [f"{limit_s:g}" for limit_s in self._limits_s]
         unmeasured = max(count - sum(self._counts), 0)
         return list(zip([*limits, "+Inf"], accumulate([unmeasured + self._counts[0], *self._counts[1:]]), strict=True))

@@ -1,4 +1,4 @@
-"""A clock with timers whose time can be moved, for everything that runs in one event loop.
+"""A virtual clock with timers, which tests can advance, for everything that runs in one event loop.
 
     async def main(clock):
         clock.call_later(300, evict)            # runs after 300 s of the clock's time
@@ -13,10 +13,10 @@
     "manual"    no                    of work, up to SHORT_S; otherwise no pod could start
     "auto"      yes                   of work; before a long one, clients have QUIET_S to act
 
-There are two kinds of timers. Work is something to do later, such as a retry or an eviction. Routine repeats for ever or is far
+There are two kinds of timers. Work is something to do later, such as a retry or an eviction. Routine is periodic or far
 in the future, such as heartbeats and schedules; its timers are created with `clock.routine`, and the clock never skips to them.
 
-Sockets, requests and raft keep the real time: moving the clock breaks no connection.
+Sockets, requests and Raft use real time, so advancing the clock breaks no connection.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class _Selector(selectors.DefaultSelector):
         return found
 
 
-class Follower(Protocol):
+class ClockFollower(Protocol):
     """Something else that follows the clock's time, such as the leases of a store."""
 
     def next_due_s(self) -> float | None:
@@ -111,7 +111,7 @@ class _Timers:
 
     @property
     def routine(self) -> _Timers:
-        """The same clock, for timers that nobody waits for."""
+        """The same clock, for periodic or distant timers that the clock never skips ahead to."""
         return self._clock.routine_timers
 
     def now_s(self) -> float:
@@ -152,9 +152,27 @@ class _Timers:
 
 
 class VirtualClock(_Timers):
-    """A TimerClock for everything in one event loop. Timers that are created with the clock itself are work; see the module.
+    """A clock that tests can advance, so that timeouts, backoffs and schedules take no real time.
 
-    start_s: the time at the beginning, in seconds since the epoch; None: the system's. Raises ValueError for an unknown mode.
+    Clusters create one from their `time` argument. Create your own only to run an asynchronous cluster in virtual time.
+    It works only in the event loop from `new_event_loop`.
+
+    Args:
+        mode: With "real", time passes normally. With "manual", it passes only by `advance`, except that waits of up to
+            one second are skipped when the loop is idle. With "auto", it passes normally, and all waits for pending
+            work are skipped when the loop is idle. The clock never skips ahead to timers of `routine`, such as
+            heartbeats.
+        start_s: The initial time, in seconds since the epoch. The default is the system time.
+
+    Raises:
+        ValueError: The mode is unknown.
+
+    Example:
+
+        clock = VirtualClock("manual", start_s=0)
+        with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+            runner.run(clock.advance(minutes=5))
+        assert clock.now_s() == 300
     """
 
     def __init__(self, mode: TimeMode = "real", start_s: float | None = None) -> None:
@@ -171,7 +189,7 @@ class VirtualClock(_Timers):
         self._began_s = 0.0
         self._sequence = 0
         self._alarm: asyncio.TimerHandle | None = None
-        self._followers: list[Follower] = []
+        self._followers: list[ClockFollower] = []
         self._target_s: float | None = None
         self._advancing: asyncio.Future[None] | None = None
         self._settling: list[asyncio.Future[None]] = []
@@ -179,7 +197,7 @@ class VirtualClock(_Timers):
         self._quiet_traffic = -1  # what `loop.traffic` was when there had been none for QUIET_S
 
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
-        """The one event loop in which this clock can be used."""
+        """Creates the event loop of this clock. Pass this method as a `loop_factory`."""
         self._loop = _Loop(self._idle)
         self._began_s = self._loop.time()
         return self._loop
@@ -207,11 +225,11 @@ class VirtualClock(_Timers):
         if self._flows and heap[0][2] is timer:
             self._set_alarm()
 
-    def follow(self, follower: Follower) -> None:
+    def follow(self, follower: ClockFollower) -> None:
         """Tells the follower whenever the clock is moved, until `unfollow`."""
         self._followers.append(follower)
 
-    def unfollow(self, follower: Follower) -> None:
+    def unfollow(self, follower: ClockFollower) -> None:
         self._followers.remove(follower)
 
     def _set_alarm(self) -> None:
@@ -240,12 +258,19 @@ class VirtualClock(_Timers):
     # -- moving ---------------------------------------------------------------------------------------------------------
 
     async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0) -> None:
-        """Moves the time forward, by the sum of seconds, minutes and hours.
+        """Advances the clock by the sum of the arguments.
 
-        Every timer on the way runs at its own time, and the next one when nothing is left to do.
+        Every timer on the way runs at its own time, and the next one runs when the loop is idle. The loop keeps serving
+        requests meanwhile. If this call is cancelled, the clock stays at the time that it has reached.
 
-        The loop serves others meanwhile. If this call is cancelled, the time stays where it is then. Raises ValueError for a
-        negative time and for one after the year 9999, RuntimeError while another `advance` runs and after `stop_advancing`.
+        Args:
+            seconds: The seconds to add.
+            minutes: The minutes to add.
+            hours: The hours to add.
+
+        Raises:
+            ValueError: The sum is negative, or the result would be after the year 9999.
+            RuntimeError: Another `advance` is running, or `stop_advancing` was called.
         """
         seconds += 60 * minutes + 3600 * hours
         if seconds < 0:
@@ -262,15 +287,15 @@ class VirtualClock(_Timers):
             self._advancing = self._target_s = None
 
     def stop_advancing(self, why: str) -> None:
-        """Ends an `advance` that is running, which raises RuntimeError with this text. Does nothing if there is none."""
+        """Makes a running `advance` raise RuntimeError with the message `why`. Does nothing if none is running."""
         if self._advancing is not None and not self._advancing.done():
             self._advancing.set_exception(RuntimeError(why))
 
     async def settle(self) -> None:
-        """Returns when nothing is left to do: no callback is ready, no socket has data, and no work waits for its time.
+        """Waits until the loop is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
 
-        "manual": work that waits longer than SHORT_S does not count, because only `advance` lets it happen. "real": waits until
-        the time has come.
+        In "manual" mode, work that is due in more than one second does not count, because only `advance` triggers it.
+        In "real" mode, this waits until the work is due.
         """
         settled: asyncio.Future[None] = self.loop.create_future()
         self._settling.append(settled)
@@ -326,12 +351,15 @@ Time = TimeMode | VirtualClock
 
 
 def build_clock(time: Time) -> VirtualClock:
-    """For a cluster that has an event loop of its own. Raises ValueError for an unknown mode."""
+    """Returns the clock of a cluster that has its own event loop. Raises ValueError for an unknown mode."""
     return time if isinstance(time, VirtualClock) else VirtualClock(time)
 
 
 def find_clock(time: Time) -> VirtualClock | None:
-    """For a cluster in its caller's event loop; None: real time. Raises ValueError for a mode that needs another loop."""
+    """Returns the clock of a cluster in its caller's event loop, or None for real time.
+
+    Raises ValueError for a mode that needs its own loop.
+    """
     if isinstance(time, VirtualClock):
         return time
     if VirtualClock(time).mode != "real":

@@ -17,7 +17,7 @@ def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m kvcluster.torture",
         description="Kills, freezes and replaces the processes of a three-member store while clients use it, and checks "
-        "every answer they got.",
+        "every response.",
     )
     parser.add_argument("--rounds", type=int, default=20, metavar="N", help="number of faults (default: 20)")
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""The faults: functions that kill or pause members. Afterwards three members run and vote again.
+"""The faults of the chaos test, which kill or pause members. Afterwards three members run and vote again.
 
 A killed member comes back with its data if it has a disk; otherwise a new one replaces it.
 """
@@ -12,16 +12,16 @@ from random import Random
 
 from kvcluster.cluster import ProcessCluster
 from kvcluster.errors import KvClusterError
-from kvcluster.torture.load import Progress
+from kvcluster.torture.load import LoadProgress
 
 ELECTION_S = 0.6
 """Longer than the election timeout of the tortured members."""
 
 
-class Site:
+class TortureCluster:
     """The cluster as faults see it. Members are identified by name."""
 
-    def __init__(self, cluster: ProcessCluster, progress: Progress, random: Random) -> None:
+    def __init__(self, cluster: ProcessCluster, progress: LoadProgress, random: Random) -> None:
         self.cluster = cluster
         self.progress = progress
         self.random = random
@@ -50,41 +50,41 @@ class Site:
         await self.cluster.start_member(name)
 
 
-async def kill_leader(site: Site) -> None:
+async def kill_leader(site: TortureCluster) -> None:
     await site.kill_and_start(await site.cluster.wait_leader())
 
 
-async def kill_follower(site: Site) -> None:
+async def kill_follower(site: TortureCluster) -> None:
     await site.kill_and_start(site.others(await site.cluster.wait_leader())[0])
 
 
-async def kill_all(site: Site) -> None:
+async def kill_all(site: TortureCluster) -> None:
     """Kills all members at the same time, as a power cut does. Acknowledged writes are then only on their disks."""
     await asyncio.gather(*map(site.cluster.faults.kill, site.names))
     for name in site.others(""):
         await site.cluster.start_member(name)
 
 
-async def pause_leader(site: Site) -> None:
+async def pause_leader(site: TortureCluster) -> None:
     """The others elect a new leader; when the old one continues, it still believes for a moment that it leads."""
     leader = await site.cluster.wait_leader()
     async with site.paused(leader):
         await site.progress.more(site.others(leader))
 
 
-async def pause_follower(site: Site) -> None:
+async def pause_follower(site: TortureCluster) -> None:
     follower = site.others(await site.cluster.wait_leader())[0]
     async with site.paused(follower):
         await site.progress.more(site.others(follower))
 
 
-async def pause_quorum(site: Site) -> None:
+async def pause_quorum(site: TortureCluster) -> None:
     """Without a quorum nothing can be written, and nothing may be acknowledged that is lost afterwards."""
     async with site.paused(*site.others(await site.cluster.wait_leader())):
         await asyncio.sleep(ELECTION_S)
 
 
-async def flicker(site: Site) -> None:
+async def flicker(site: TortureCluster) -> None:
     """Pauses and resumes the leader many times, each time for about an election timeout."""
     leader = await site.cluster.wait_leader()
     for _ in range(5):
@@ -93,8 +93,8 @@ async def flicker(site: Site) -> None:
         await asyncio.sleep(site.random.uniform(0, 0.1))
 
 
-async def resume_alone(site: Site) -> None:
-    """Resumes the old leader alone: it does not know its successor, and must not answer linearizable reads."""
+async def resume_alone(site: TortureCluster) -> None:
+    """Resumes the old leader alone: it does not know its successor, and must not serve linearizable reads."""
     leader = await site.cluster.wait_leader()
     others = site.others(leader)
     await site.cluster.faults.pause(leader)
@@ -104,7 +104,7 @@ async def resume_alone(site: Site) -> None:
         await asyncio.sleep(ELECTION_S)
 
 
-async def move_leader(site: Site) -> None:
+async def move_leader(site: TortureCluster) -> None:
     """Transfers the leadership, as `etcdctl move-leader` does."""
     leader = await site.cluster.wait_leader()
     try:
@@ -113,7 +113,7 @@ async def move_leader(site: Site) -> None:
         pass  # another election came first
 
 
-Fault = Callable[[Site], Awaitable[None]]
+Fault = Callable[[TortureCluster], Awaitable[None]]
 
 FAULTS: dict[str, Fault] = {
     "kill the leader": kill_leader,

@@ -1,8 +1,8 @@
-"""Clients that hold leases, and the check that no lease ends early.
+"""Clients that hold leases, and the check that no lease expires early.
 
 A lease with a TTL of t seconds must live for t seconds after the leader received the last acknowledged renewal. The leader
 received it after the client sent it, so a key that is deleted less than t seconds after the sending was deleted early. A lease
-may end late: a new leader gives every lease its full TTL again.
+may expire late: a new leader gives every lease its full TTL again.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The clients of the torture test: callers that write and read, and observers that record the history by watching.
+"""The chaos test's clients: load clients that write and read, and observers that record the history by watching.
 
-Each uses one member only, even while it is down: a client that changes members would never see a stale answer. Every written
+Each uses one member only, even while it is down: a client that changes members would never see a stale response. Every written
 value is unique, so that a write that was applied twice is detected.
 """
 
@@ -12,7 +12,7 @@ from random import Random
 
 from kvcluster.client import Event, PutOp, RemoteClient, connect
 from kvcluster.errors import KvClusterError
-from kvcluster.sim import Change, ChangeHistory, Kind, Linearizability, MemberStory, Operation
+from kvcluster.sim import ChangeHistory, EventSequence, KeyChange, Kind, Linearizability, Operation
 
 REGISTERS = [b"r%d" % number for number in range(5)]
 PAIR = (b"p0", b"p1")
@@ -28,7 +28,7 @@ ALL_KEYS = (b"\0", b"\0")
 FAILURES = (KvClusterError, OSError, TimeoutError)
 
 
-class Progress:
+class LoadProgress:
     """Counts acknowledged calls of each member; `more` waits for further ones."""
 
     def __init__(self, members: Iterable[str]) -> None:
@@ -48,11 +48,11 @@ class Progress:
             await self._changed.wait()
 
 
-class Caller:
-    """Calls one member, one call at a time, and passes every answer to the checker."""
+class LoadClient:
+    """Calls one member, one call at a time, and passes every response to the checker."""
 
     def __init__(
-        self, number: int, member: str, url: str, random: Random, checker: Linearizability, progress: Progress
+        self, number: int, member: str, url: str, random: Random, checker: Linearizability, progress: LoadProgress
     ):
         self._number = number
         self._member = member
@@ -65,7 +65,7 @@ class Caller:
         """The mod_revision of each register when this caller last read it, which its swaps expect."""
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises Violation for an impossible answer."""
+        """Runs until cancelled. Raises Violation for an impossible response."""
         while True:
             try:
                 async with await connect(self._url, timeout_s=TIMEOUT_S) as client:
@@ -79,12 +79,12 @@ class Caller:
     async def _call(self, client: RemoteClient) -> None:
         (kind,) = self._random.choices(list(_CALLS), [weight for weight, _ in _CALLS.values()])
         for operation in await _CALLS[kind][1](self, client):
-            self._checker.see_answer(operation)
+            self._checker.see_response(operation)
         self._progress.see(self._member)
 
     def _begin(self, kind: Kind, key: bytes = b"") -> Operation:
         self._calls += 1
-        operation = Operation(kind, self._number, 0, self._calls, self._checker.newest_answered)
+        operation = Operation(kind, self._number, 0, self._calls, self._checker.newest_acknowledged)
         operation.key = key or self._random.choice(REGISTERS)
         operation.value = b"%d.%d" % (self._number, self._calls)
         return operation
@@ -129,13 +129,13 @@ class Caller:
         return operation
 
 
-_CALLS: dict[str, tuple[int, Callable[[Caller, RemoteClient], Awaitable[list[Operation]]]]] = {
-    "put": (30, Caller._put),
-    "put pair": (10, Caller._put_pair),
-    "delete": (5, Caller._delete),
-    "swap": (20, Caller._swap),
-    "read": (30, Caller._read),
-    "stale read": (5, Caller._read_stale),
+_CALLS: dict[str, tuple[int, Callable[[LoadClient, RemoteClient], Awaitable[list[Operation]]]]] = {
+    "put": (30, LoadClient._put),
+    "put pair": (10, LoadClient._put_pair),
+    "delete": (5, LoadClient._delete),
+    "swap": (20, LoadClient._swap),
+    "read": (30, LoadClient._read),
+    "stale read": (5, LoadClient._read_stale),
 }
 """Call → (weight, function)."""
 
@@ -177,15 +177,15 @@ class Observer:
                 await asyncio.sleep(RETRY_S)
 
     async def _watch(self, client: RemoteClient) -> None:
-        story = MemberStory(self._history, self._name)
-        story.begin(self.last_revision)
+        sequence = EventSequence(self._history, self._name)
+        sequence.begin(self.last_revision)
         first = self.last_revision
         watcher = await client.watch(*ALL_KEYS, start_revision=first + 1)
         try:
             async for batch in watcher:
-                story.add(_changes_of(batch.events))
+                sequence.add(_changes_of(batch.events))
                 self.events += len(batch.events)
-                self.last_revision = story.last_revision or first
+                self.last_revision = sequence.last_revision or first
                 self._changed.set()
                 for event in batch.events:
                     if event.is_delete:
@@ -196,12 +196,12 @@ class Observer:
             await watcher.close()
 
 
-def _changes_of(events: list[Event]) -> dict[int, tuple[Change, ...]]:
+def _changes_of(events: list[Event]) -> dict[int, tuple[KeyChange, ...]]:
     """Groups events by revision, in the order in which they arrived."""
-    changes: dict[int, tuple[Change, ...]] = {}
+    changes: dict[int, tuple[KeyChange, ...]] = {}
     for event in events:
         kv = event.kv
         value = None if event.is_delete else kv.value
-        change = Change(kv.key, value, kv.create_revision, kv.version, kv.lease)
+        change = KeyChange(kv.key, value, kv.create_revision, kv.version, kv.lease)
         changes[kv.mod_revision] = (*changes.get(kv.mod_revision, ()), change)
     return changes

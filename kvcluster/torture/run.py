@@ -1,4 +1,4 @@
-"""Runs the torture test: starts three members and the clients, causes one fault per round, and checks the whole history."""
+"""Runs the chaos test: starts three members and the clients, injects one fault per round, and checks the history."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from typing import Any, NamedTuple
 from kvcluster.client import connect
 from kvcluster.cluster import ProcessCluster
 from kvcluster.sim import ChangeHistory, Linearizability, Violation
-from kvcluster.torture.faults import DISK_FAULTS, FAULTS, Fault, Site
+from kvcluster.torture.faults import DISK_FAULTS, FAULTS, Fault, TortureCluster
 from kvcluster.torture.leases import Expiries, LeaseHolder
-from kvcluster.torture.load import Caller, Observer, Progress
+from kvcluster.torture.load import LoadClient, LoadProgress, Observer
 
 CALLERS_PER_MEMBER = 2
 HOLDERS_PER_MEMBER = 5
 REPLAY_REVISIONS = 500
 """An observer starts again after this many revisions."""
 ROUND_S = 60.0
-"""A round that takes longer counts as a violation: the cluster does not answer any more."""
+"""A round that takes longer counts as a violation: the cluster has stopped responding."""
 SERVE_ARGS = ("--heartbeat-interval", "30", "--election-timeout", "300", "--snapshot-count", "500")
 
 
-class Report(NamedTuple):
+class TortureReport(NamedTuple):
     """Counts of a run without a violation."""
 
     rounds: int
@@ -45,8 +45,8 @@ class Report(NamedTuple):
 
 async def torture(
     rounds: int, seed: int = 0, say: Callable[[str], object] = lambda line: None, *, disks: bool = False
-) -> Report:
-    """Runs `rounds` faults. The seed determines the order of faults and calls; timing is up to the machine.
+) -> TortureReport:
+    """Runs `rounds` faults. The seed determines the order of faults and calls; timing is up to the host.
 
     say: called with a line per round. disks: the members keep their data on disk, and can all be killed at once. Raises Violation
     with the last lines of the members' logs.
@@ -86,13 +86,13 @@ class _Run:
         self._history = ChangeHistory()
         self._checker = Linearizability(self._history)
         self._urls = {member.name: member.client_url for member in cluster.members}
-        self._progress = Progress(self._urls)
+        self._progress = LoadProgress(self._urls)
         expiries = Expiries()
         self._callers, self._observers, self._holders = [], [], []
         for index, (name, url) in enumerate(self._urls.items()):
             for number in range(CALLERS_PER_MEMBER):
                 id = CALLERS_PER_MEMBER * index + number
-                self._callers.append(Caller(id, name, url, Random(random.random()), self._checker, self._progress))
+                self._callers.append(LoadClient(id, name, url, Random(random.random()), self._checker, self._progress))
             for patience in (0, REPLAY_REVISIONS):
                 observer = Observer(name, url, self._history, Random(random.random()), patience)
                 observer.on_delete = expiries.see_delete
@@ -101,8 +101,8 @@ class _Run:
                 id = HOLDERS_PER_MEMBER * index + number
                 self._holders.append(LeaseHolder(id, url, Random(random.random()), expiries))
 
-    async def rounds(self, count: int, say: Callable[[str], object]) -> Report:
-        site = Site(self._cluster, self._progress, self._random)
+    async def rounds(self, count: int, say: Callable[[str], object]) -> TortureReport:
+        site = TortureCluster(self._cluster, self._progress, self._random)
         async with asyncio.TaskGroup() as group:
             observing = _start(group, [observer.run() for observer in self._observers])
             calling = _start(
@@ -115,7 +115,7 @@ class _Run:
             _cancel(calling)
             await self._finish()
             _cancel(observing)
-        return Report(
+        return TortureReport(
             rounds=count,
             acknowledged=sum(self._progress.acknowledged.values()),
             unknown=self._progress.unknown,
@@ -124,17 +124,17 @@ class _Run:
             leases=sum(holder.expired for holder in self._holders),
         )
 
-    async def _round(self, site: Site, number: int, name: str, say: Callable[[str], object]) -> None:
-        """Causes one fault. Returns when every member answers its clients again."""
+    async def _round(self, site: TortureCluster, number: int, name: str, say: Callable[[str], object]) -> None:
+        """Injects one fault. Returns when every member serves its clients again."""
         begin_s = time.monotonic()
         try:
             async with asyncio.timeout(ROUND_S):
                 await self._faults[name](site)
                 await self._progress.more(self._urls)
         except TimeoutError:
-            raise Violation(f"round {number} ({name}): not all members answer after {ROUND_S:g} s") from None
+            raise Violation(f"round {number} ({name}): not all members respond after {ROUND_S:g} s") from None
         self._checker.check()
-        say(f"round {number}: {name}: all members answer after {time.monotonic() - begin_s:.1f} s")
+        say(f"round {number}: {name}: all members respond after {time.monotonic() - begin_s:.1f} s")
 
     async def _finish(self) -> None:
         """Waits until every observer has the whole history, and checks that all members have the same data."""

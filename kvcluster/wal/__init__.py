@@ -1,10 +1,10 @@
-"""Durable storage of the raft log in a directory: a write-ahead log in segments, snapshots, and recovery after a crash.
+"""The write-ahead log (WAL): Raft log segments, snapshots and crash recovery. Upstream: server/storage/wal.
 
-files       the few operations on files that this needs; a simulation has its own
-frames      the format of a segment: what is written and synced together, with checksums
-records     what a frame contains
+files       the file operations that the WAL needs; the simulator has its own implementation
+frames      the format of a segment: checksummed frames, each written and synced as a whole
+records     the payload of a frame
 recovery    reads the files after a restart
-storage     the log itself, which raft reads and a member's driver writes
+storage     the log itself, which Raft reads and a member's driver writes
 """
 
 from kvcluster.wal.files import DirFiles, Files

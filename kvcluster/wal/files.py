@@ -1,4 +1,4 @@
-"""The files of one directory: the operations that a durable log needs, and their implementation on the operating system."""
+"""The file operations that the WAL needs, and their implementation on a directory of the operating system."""
 
 from __future__ import annotations
 
@@ -17,11 +17,13 @@ if sys.platform == "darwin":
 
 _UNFINISHED = ".unfinished"
 _WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
-"""Without O_BINARY, Windows would translate line ends."""
+"""Without O_BINARY, Windows would translate newlines."""
 
 AHEAD_BYTES = 256 << 10
-"""Zeros are written ahead of the log, so that most syncs write only data: a file that grows needs a commit of the file system's
-journal as well, which takes as long again."""
+"""Zeros are preallocated ahead of the log, so that most syncs write only data.
+
+A file that grows also needs a commit of the file system's metadata, which takes as long again.
+"""
 
 
 class _Appended:
@@ -81,8 +83,8 @@ def _keep_private(directory: Path) -> None:
 class DirFiles:
     """The files of a directory of the operating system. Only one process at a time can open a directory.
 
-    is_synced: False leaves it to the system when data reaches the disk. A crash of the system may then damage the files, one of
-    the process does not.
+    Args:
+        is_synced: False skips fsync. A system crash may then damage the files; a process crash does not.
     """
 
     def __init__(self, directory: Path, *, is_synced: bool = True) -> None:

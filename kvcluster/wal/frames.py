@@ -1,4 +1,4 @@
-"""The format of a log segment: frames, each written and synced as a whole, in units of disk sectors.
+"""The format of a WAL segment: frames, each written and synced as a whole, in units of disk sectors.
 
     frame     header: size of the payload u32, number of blank sectors u32, checksum of the body u32, checksum of the header u32
               body: payload, and zeros up to the next multiple of SECTOR_BYTES
@@ -27,15 +27,17 @@ _BLANK = bytes(SECTOR_BYTES)
 
 
 class DamagedLogError(KvClusterError):
-    """Data on the disk that was acknowledged is not readable any more.
+    """Acknowledged data in the WAL or in a snapshot is no longer readable. The message says how to recover.
 
-    name: of the file. problem: what is wrong with it, as the rest of a sentence. The text also says how to go on.
+    Args:
+        name: The name of the file.
+        problem: What is wrong with it, as the rest of a sentence.
     """
 
     def __init__(self, name: str, problem: str) -> None:
         self.name, self.problem = name, problem
         super().__init__(
-            f"{name} {problem}. The member does not start, because it would answer without data that it has acknowledged. If "
+            f"{name} {problem}. The member does not start, because it would serve without data that it has acknowledged. If "
             "the cluster has other members, remove this one (etcdctl member remove), add it again, and start it with an empty "
             "data directory. Otherwise restore into a new directory what `kvcluster snapshot save` has saved, or the newest file "
             "*.snapshot of this directory: kvcluster snapshot restore"

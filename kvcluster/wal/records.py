@@ -1,4 +1,4 @@
-"""The payload of a frame: what changed between two syncs.
+"""The payload of a WAL frame: what changed between two syncs.
 
 segment head    format version u64, index u64 and term u64 of the entry before the segment. Only in a segment's first frame.
 hard state      term u64, vote u64, commit u64
@@ -23,26 +23,26 @@ _STATE = Struct("<QQQ")
 _ENTRIES = Struct("<BQI")
 
 
-class Position(NamedTuple):
+class LogPosition(NamedTuple):
     """An entry of the log; index 0: the log's beginning."""
 
     index: int  # type: ignore[assignment]  # raft's word; shadows tuple.index
     term: int
 
 
-def encode_head(previous: Position) -> bytes:
-    """previous: the entry before the segment."""
+def encode_head(previous: LogPosition) -> bytes:
+    """Encodes the head of a segment, given the entry before the segment."""
     return _HEAD.pack(FORMAT_VERSION, *previous)
 
 
-def decode_head(payload: bytes) -> tuple[Position, bytes]:
+def decode_head(payload: bytes) -> tuple[LogPosition, bytes]:
     """Returns `previous`, and the rest of the payload. Raises ValueError for another version of the format."""
     version, index, term = _HEAD.unpack_from(payload)
     if version != FORMAT_VERSION:
         raise ValueError(
-            f"it has version {version} of the format, but this program reads only version {FORMAT_VERSION}"
+            f"it has version {version} of the format, but this release reads only version {FORMAT_VERSION}"
         )
-    return Position(index, term), payload[_HEAD.size :]
+    return LogPosition(index, term), payload[_HEAD.size :]
 
 
 def encode_changes(hard_state: HardState, entries: Sequence[Entry]) -> bytes:
@@ -56,7 +56,7 @@ def encode_changes(hard_state: HardState, entries: Sequence[Entry]) -> bytes:
 
 
 def decode_changes(payload: bytes, next_index: int) -> tuple[HardState, list[Entry]]:
-    """next_index: of the first entry. The payload must be what `encode_changes` returned, which the frame's checksum ensures."""
+    """Decodes a payload whose first entry has `next_index`. The frame's checksum ensures that it is valid."""
     entries: list[Entry] = []
     at = _STATE.size
     while at < len(payload):

@@ -1,4 +1,4 @@
-"""Reads the files of a log after a restart, and detects what is missing or damaged.
+"""WAL recovery: reads the files after a restart, and detects what is missing or damaged.
 
 The result is the newest snapshot whose entry is in the log, and the entries. A snapshot file that was written just before a
 crash, and whose entry is not in the log yet, is kept until there is a newer one. An incomplete end of the log is removed if it
@@ -15,7 +15,7 @@ from kvcluster.errors import ConfigError
 from kvcluster.raft import Entry, HardState, Snapshot, decode_snapshot
 from kvcluster.wal.files import Files
 from kvcluster.wal.frames import DamagedLogError, decode_frames
-from kvcluster.wal.records import Position, decode_changes, decode_head
+from kvcluster.wal.records import LogPosition, decode_changes, decode_head
 
 SYNCED = "synced"
 CHECKSUM_BYTES = 4
@@ -30,7 +30,7 @@ def segment_name(number: int) -> str:
     return f"{number:08}.log"
 
 
-def snapshot_name(position: Position) -> str:
+def snapshot_name(position: LogPosition) -> str:
     return f"{position.index:016x}-{position.term:016x}.snapshot"
 
 
@@ -57,15 +57,15 @@ class Recovery:
         """
         self._files = files
         self.hard_state = HardState()
-        self.previous = Position(0, 0)
+        self.previous = LogPosition(0, 0)
         self.entries: list[Entry] = []
         self.segments: list[tuple[int, int]] = []
         self.size_bytes = self.total_bytes = self.snapshot_bytes = 0
         self.snapshot: Snapshot | None = None
         segments = [int(name[1]) for name in map(_SEGMENT_NAME.fullmatch, names) if name]
         found = [name for name in map(_SNAPSHOT_NAME.fullmatch, names) if name]
-        self.saved = [Position(int(name[1], 16), int(name[2], 16)) for name in found]
-        self.newest_saved = Position(0, 0)
+        self.saved = [LogPosition(int(name[1], 16), int(name[2], 16)) for name in found]
+        self.newest_saved = LogPosition(0, 0)
         synced = (0, 0)
         if SYNCED in names:
             synced = self._read_synced()
@@ -80,9 +80,9 @@ class Recovery:
         self._read_snapshot()
 
     @property
-    def end(self) -> Position:
+    def end(self) -> LogPosition:
         """The last entry."""
-        return Position(self.entries[-1].index, self.entries[-1].term) if self.entries else self.previous
+        return LogPosition(self.entries[-1].index, self.entries[-1].term) if self.entries else self.previous
 
     def _read_synced(self) -> tuple[int, int]:
         """Returns up to where the log must be complete: the number of a segment, and its size."""
@@ -106,7 +106,7 @@ class Recovery:
                 raise DamagedLogError(name, "is empty")
             self._files.remove(name)  # begun just before a crash
             return
-        if is_last:  # it need not be durable: the process may have ended before its fsync, or that has failed
+        if is_last:  # it need not be durable: the process may have exited before its fsync, or that has failed
             self._files.rewrite(name, data[:size])
         try:
             previous, payloads[0] = decode_head(payloads[0])
@@ -138,7 +138,7 @@ class Recovery:
                 f"begins after entry {self.previous.index}, and the snapshot of what is before it is missing",
             )
 
-    def _has(self, position: Position) -> bool:
+    def _has(self, position: LogPosition) -> bool:
         """Whether the log contains this entry, or begins after it."""
         at = position.index - self.previous.index
         if not 0 < at <= len(self.entries):

@@ -1,4 +1,4 @@
-"""A raft log on disk: segments of a write-ahead log, and snapshots.
+"""The Raft log on disk: WAL segments and snapshots. Upstream: server/storage/wal and api/snap.
 
     00000007.log  00000008.log  …                  the changes in order; see frames.py and records.py
     0000000000001c20-0000000000000003.snapshot     the state at index 0x1c20, whose entry has term 3
@@ -27,7 +27,7 @@ from contextlib import suppress
 from kvcluster.raft import ConfState, Entry, HardState, MemoryStorage, Snapshot, SnapshotData, encode_snapshot
 from kvcluster.wal.files import Files
 from kvcluster.wal.frames import encode_frame
-from kvcluster.wal.records import Position, encode_changes, encode_head
+from kvcluster.wal.records import LogPosition, encode_changes, encode_head
 from kvcluster.wal.recovery import CHECKSUM_BYTES, SYNCED, Recovery, segment_name, snapshot_name, synced_text
 
 SEGMENT_BYTES = 16 << 20
@@ -41,7 +41,7 @@ _DISK_ALARM = "disk-alarm"
 
 
 class DiskStorage:
-    """See the module. Implements raft's LogStorage. Entries that were dropped from memory stay on the disk until a snapshot
+    """The durable LogStorage. Entries that were dropped from memory stay on the disk until a snapshot
     contains them; `wants_snapshot` is also True if there are too many.
 
     One thread calls the methods of LogStorage, also while another one is in `sync` or `save_snapshot`.
@@ -68,7 +68,9 @@ class DiskStorage:
         self._files = files
         self._snapshot_entries = snapshot_entries
         self._segment_bytes = segment_bytes
-        self._unsynced: list[HardState | Sequence[Entry] | Position | Snapshot] = []  # Position: where it was cut off
+        self._unsynced: list[
+            HardState | Sequence[Entry] | LogPosition | Snapshot
+        ] = []  # Position: where it was cut off
         self._segments = found.segments  # number, and the index before its first entry
         self._size_bytes = found.size_bytes  # of the newest segment
         self._since_bytes = found.total_bytes  # written since the last snapshot was created
@@ -116,7 +118,7 @@ class DiskStorage:
         is_cut = previous < self.last_index()
         self._recent.append(entries)
         if is_cut:
-            self._unsynced.append(Position(previous, self.term(previous)))
+            self._unsynced.append(LogPosition(previous, self.term(previous)))
         self._unsynced.append(entries)
 
     def set_hard_state(self, hard_state: HardState) -> None:
@@ -189,7 +191,7 @@ class DiskStorage:
 
     # ---- writing ----
 
-    def _write(self, changes: Sequence[HardState | Sequence[Entry] | Position | Snapshot]) -> None:
+    def _write(self, changes: Sequence[HardState | Sequence[Entry] | LogPosition | Snapshot]) -> None:
         hard_state, previous = self._synced_state, self._end
         entries: list[Entry] = []  # those after `previous`
         for change in changes:
@@ -197,8 +199,8 @@ class DiskStorage:
                 hard_state = change
             elif isinstance(change, Snapshot):
                 self._save(change)
-                previous, entries = Position(change.index, change.term), []
-            elif not isinstance(change, Position):
+                previous, entries = LogPosition(change.index, change.term), []
+            elif not isinstance(change, LogPosition):
                 entries += change
             elif change.index > previous.index:
                 del entries[change.index - previous.index :]
@@ -220,7 +222,7 @@ class DiskStorage:
         self._note_synced()
         self._since_bytes += len(frame)
         self._synced_state = hard_state
-        self._end = Position(entries[-1].index, entries[-1].term) if entries else previous
+        self._end = LogPosition(entries[-1].index, entries[-1].term) if entries else previous
 
     def _append(self, name: str, offset: int, frame: bytes) -> None:
         """Appends a frame at the end of a segment, which is at `offset`, and makes it durable."""
@@ -257,7 +259,7 @@ class DiskStorage:
         checksum = 0
         for chunk in chunks:
             checksum = zlib.crc32(chunk, checksum)
-        position = Position(snapshot.index, snapshot.term)
+        position = LogPosition(snapshot.index, snapshot.term)
         self._files.write(snapshot_name(position), [checksum.to_bytes(CHECKSUM_BYTES, "little"), *chunks])
         if position not in self._saved:
             self._saved.append(position)

@@ -1,6 +1,6 @@
-"""Delivers every change of the store to the watchers that want it: in order, each exactly once.
+"""Watches: delivers every change of the store to the matching watchers, in order and exactly once.
 
-    hub = Hub(store)
+    hub = WatchHub(store)
     subscription = hub.subscribe(b"a", b"b", start_revision=5, prev_kv=True, receiver=receiver)
     event = store.put(b"ab", b"1"); hub.publish(store.revision, [event])
     while hub.catch_up(): ...
@@ -8,6 +8,6 @@
 Read hub.py first. The guarantees are etcd's (etcd.io/docs: "KV API guarantees", "Watch APIs").
 """
 
-from kvcluster.watch.hub import Hub
-from kvcluster.watch.limits import WatchLimits
-from kvcluster.watch.subscription import Group, State, Subscription
+from kvcluster.watch.hub import WatchHub
+from kvcluster.watch.limits import CatchUpLimits
+from kvcluster.watch.subscription import Subscription, WatcherGroup, WatcherState

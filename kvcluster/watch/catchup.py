@@ -1,4 +1,4 @@
-"""Selects the events for many late watchers in one pass through the history.
+"""Selects the events for many unsynced watchers in one pass through the history.
 
 A pure function of batches of events and of the watchers that wait for them. hub.py delivers the result and updates the watchers.
 
@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from kvcluster.mvcc import DELETE, Batch, Event
-from kvcluster.watch.limits import WatchLimits
+from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
-from kvcluster.watch.subscription import Group, Subscription
+from kvcluster.watch.subscription import Subscription, WatcherGroup
 
 
 class Portion:
@@ -63,14 +63,14 @@ def collect(
     table: GroupTable,
     first: int,
     batches: Sequence[Batch],
-    limits: WatchLimits,
-) -> dict[tuple[Group, int], Portion]:
+    limits: CatchUpLimits,
+) -> dict[tuple[WatcherGroup, int], Portion]:
     """Returns (group, next revision) → the portion of `batches` for its subscriptions. `first`: revision of the first batch.
 
     The next revision of every subscription must be within first .. first + len(batches) - 1.
     """
-    portions: dict[tuple[Group, int], Portion] = {}
-    of_group: dict[Group, list[Portion]] = {}
+    portions: dict[tuple[WatcherGroup, int], Portion] = {}
+    of_group: dict[WatcherGroup, list[Portion]] = {}
     for subscription in subscriptions:
         place = (subscription.group, subscription.next_revision)
         if place not in portions:
@@ -88,7 +88,9 @@ def collect(
     return portions
 
 
-def _add(event: Event, revision: int, table: GroupTable, of_group: dict[Group, list[Portion]], max_bytes: int) -> int:
+def _add(
+    event: Event, revision: int, table: GroupTable, of_group: dict[WatcherGroup, list[Portion]], max_bytes: int
+) -> int:
     """Adds an event to the portions of all groups that want it. Returns the total size added."""
     size_bytes = 0
     is_delete = event.type == DELETE

@@ -1,4 +1,4 @@
-"""The watch hub: delivers every change to all watchers that want it, exactly once and in order.
+"""The watch hub: fans events out to synced and unsynced watchers. Upstream: mvcc/watchable_store.go.
 
 The hub keeps the subscriptions and how far each has got, but no events: for a watcher that cannot take an event it remembers only
 the next revision that it needs, and reads the store's history later. So its memory is limited by the number of subscriptions.
@@ -13,8 +13,8 @@ Streams, watch ids, fragments and progress notifications belong to kvcluster.rpc
                               any --cancel--> GONE <------------------'
 
 The member calls `publish` for every revision, at once and in order, and `flush` after the last revision that was committed
-together; `catch_up` as long as it returns True, each time a limited amount of work. Receivers call `resume` when they have room
-again. So a watcher costs one call of its receiver for everything that a turn committed, not one per event. This does not delay
+together; `catch_up` as long as it returns True, each time a limited amount of work. Receivers call `resume` when they can accept
+more. So a watcher costs one call of its receiver for everything that a turn committed, not one per event. This does not delay
 events, because the results of a turn leave the member together anyway.
 
 Guarantees for each subscription: it gets exactly the matching events from its start revision on, in order, without loss or
@@ -40,30 +40,30 @@ from typing import Any
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
 from kvcluster.mvcc import DELETE, FIRST_REVISION, TO_THE_END, Event, Store
 from kvcluster.watch.catchup import collect
-from kvcluster.watch.limits import WatchLimits
+from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
-from kvcluster.watch.subscription import EventReceiver, Group, State, Subscription
+from kvcluster.watch.subscription import EventReceiver, Subscription, WatcherGroup, WatcherState
 
 GroupKey = tuple[bytes, bytes, bool, bool, bool, bool]
 
 
-class Hub:
-    """See the module. `revision`: the last one published; initially that of the store."""
+class WatchHub:
+    """All watchers of one store. `revision` is the last one published; initially that of the store."""
 
     __slots__ = ("revision", "_store", "_limits", "_groups", "_table", "_all", "_future", "_ready", "_created",
                  "_touched", "_pending_bytes", "_flushed")  # fmt: skip
 
-    def __init__(self, store: Store, *, limits: WatchLimits | None = None) -> None:
+    def __init__(self, store: Store, *, limits: CatchUpLimits | None = None) -> None:
         self.revision = store.revision
         self._store = store
-        self._limits = limits or WatchLimits()
-        self._groups: dict[GroupKey, Group] = {}
+        self._limits = limits or CatchUpLimits()
+        self._groups: dict[GroupKey, WatcherGroup] = {}
         self._table = GroupTable()
         self._all: dict[Subscription, None] = {}
         self._future: list[Subscription] = []  # sorted by (next_revision, order)
         self._ready: dict[Subscription, None] = {}  # unsynced and not full: a queue
         self._created = 0
-        self._touched: list[Group] = []  # groups with events that are published and not flushed
+        self._touched: list[WatcherGroup] = []  # groups with events that are published and not flushed
         self._pending_bytes = 0
         self._flushed = store.revision  # every synced watcher has received everything up to here
 
@@ -84,8 +84,8 @@ class Hub:
     ) -> Subscription:
         """Adds a watcher of [key, range_end), from start_revision on (0: from the next revision).
 
-        range_end as in Store.range; as_records as in Group. The caller replaces an empty key by a zero byte, as in etcd's watch
-        API. A start below the compacted revision is accepted; the next catch_up calls `receiver.compacted`. Raises
+        range_end as in Store.range; as_records as in WatcherGroup. The caller replaces an empty key by a zero byte, as in
+        etcd's watch API. A start below the compacted revision is accepted; the next catch_up calls `receiver.compacted`. Raises
         WatchRangeEmptyError for key >= range_end, CompactedError for a negative start_revision (compact_revision 0).
         """
         if range_end and range_end != TO_THE_END and key >= range_end:
@@ -106,10 +106,10 @@ class Hub:
 
     def cancel(self, subscription: Subscription) -> None:
         """Ends the subscription; its receiver is not called again. Does nothing the second time."""
-        if subscription.state is State.GONE:
+        if subscription.state is WatcherState.GONE:
             return
         self._remove(subscription)
-        subscription.state = State.GONE
+        subscription.state = WatcherState.GONE
         del self._all[subscription]
         group = subscription.group
         group.size -= 1
@@ -120,9 +120,11 @@ class Hub:
             ]
 
     def resume(self, subscription: Subscription) -> None:
-        """Called when a receiver that returned False has room again. Does nothing if it was not full, or if the subscription has
-        ended."""
-        if subscription.is_full and subscription.state is State.UNSYNCED:
+        """Called when a receiver that returned False can accept events again.
+
+        Does nothing if it was not full, or if the subscription has ended.
+        """
+        if subscription.is_full and subscription.state is WatcherState.UNSYNCED:
             subscription.is_full = False
             self._ready[subscription] = None
 
@@ -131,19 +133,19 @@ class Hub:
 
         False while `revision` is below the requested start revision: no progress is reported before it.
         """
-        return subscription.state is State.SYNCED and subscription.start_revision <= self.revision
+        return subscription.state is WatcherState.SYNCED and subscription.start_revision <= self.revision
 
     def __len__(self) -> int:
         return len(self._all)
 
-    def count(self, state: State) -> int:
+    def count(self, state: WatcherState) -> int:
         """Number of subscriptions in a state. For metrics; visits every group."""
         synced = sum(len(group.synced) for group in self._groups.values())
-        if state is State.SYNCED:
+        if state is WatcherState.SYNCED:
             return synced
-        if state is State.FUTURE:
+        if state is WatcherState.FUTURE:
             return len(self._future)
-        return len(self._all) - synced - len(self._future) if state is State.UNSYNCED else 0
+        return len(self._all) - synced - len(self._future) if state is WatcherState.UNSYNCED else 0
 
     # -- events -----------------------------------------------------------------------------------------------------
 
@@ -217,7 +219,7 @@ class Hub:
             if subscription.next_revision < compacted:
                 self.cancel(subscription)
                 subscription.receiver.compacted(subscription, compacted)
-        chosen = [subscription for subscription in chosen if subscription.state is State.UNSYNCED]
+        chosen = [subscription for subscription in chosen if subscription.state is WatcherState.UNSYNCED]
         if chosen:
             self._serve(chosen)
         return bool(self._ready)
@@ -248,9 +250,9 @@ class Hub:
         """
         self.flush()
         for subscription in self._all:
-            if subscription.state is State.SYNCED:
+            if subscription.state is WatcherState.SYNCED:
                 subscription.group.remove_synced(subscription)
-                subscription.state = State.UNSYNCED
+                subscription.state = WatcherState.UNSYNCED
                 subscription.next_revision = self.revision + 1
                 self._ready[subscription] = None
         self._store = store
@@ -263,30 +265,30 @@ class Hub:
 
     # -- moving between states --------------------------------------------------------------------------------------
 
-    def _group(self, key: GroupKey) -> Group:
+    def _group(self, key: GroupKey) -> WatcherGroup:
         group = self._groups.get(key)
         if group is None:
-            group = self._groups[key] = Group(*key)
+            group = self._groups[key] = WatcherGroup(*key)
             self._table.add(group)
         return group
 
     def _place(self, subscription: Subscription) -> None:
         """Adds a subscription to the table of the state that its next revision implies."""
         if subscription.next_revision <= self.revision:
-            subscription.state = State.UNSYNCED
+            subscription.state = WatcherState.UNSYNCED
             self._ready[subscription] = None
         elif subscription.next_revision == self.revision + 1:
-            subscription.state = State.SYNCED
+            subscription.state = WatcherState.SYNCED
             subscription.group.add_synced(subscription)
         else:
-            subscription.state = State.FUTURE
+            subscription.state = WatcherState.FUTURE
             insort(self._future, subscription, key=_when)
 
     def _remove(self, subscription: Subscription) -> None:
         """Removes a subscription from the table of its state."""
-        if subscription.state is State.SYNCED:
+        if subscription.state is WatcherState.SYNCED:
             subscription.group.remove_synced(subscription)
-        elif subscription.state is State.FUTURE:
+        elif subscription.state is WatcherState.FUTURE:
             del self._future[bisect_left(self._future, _when(subscription), key=_when)]
         else:
             self._ready.pop(subscription, None)  # not in it while its receiver is full
@@ -300,26 +302,26 @@ class Hub:
             self._place(subscription)
 
     def _fall_behind(self, full: list[Subscription], revision: int) -> None:
-        """Marks watchers whose receivers had no room for `revision` as unsynced, in one pass, because there may be many."""
+        """Marks watchers whose receivers could not accept `revision` as unsynced, in one pass, because there may be many."""
         for subscription in full:
-            subscription.state = State.UNSYNCED
+            subscription.state = WatcherState.UNSYNCED
             subscription.next_revision = revision
             subscription.is_full = True
         for group in dict.fromkeys(subscription.group for subscription in full):
-            group.synced = [subscription for subscription in group.synced if subscription.state is State.SYNCED]
+            group.synced = [subscription for subscription in group.synced if subscription.state is WatcherState.SYNCED]
 
     def check_invariants(self) -> None:
         """For tests: raises AssertionError if an invariant is broken."""
         self._table.check_invariants(list(self._groups.values()))
         synced = [subscription for group in self._groups.values() for subscription in group.synced]
-        full = [s for s in self._all if s.state is State.UNSYNCED and s.is_full]
+        full = [s for s in self._all if s.state is WatcherState.UNSYNCED and s.is_full]
         assert self._touched == [] or self._flushed < self.revision
         assert all(group.pending for group in self._touched)
         placed = [*synced, *self._future, *self._ready, *full]
         assert sorted(s.order for s in placed) == [s.order for s in self._all]
-        assert all(s.state is State.SYNCED and not s.is_full for s in synced)
-        assert all(s.state is State.FUTURE and s.next_revision > self.revision + 1 for s in self._future)
-        assert all(s.state is State.UNSYNCED and not s.is_full for s in self._ready)
+        assert all(s.state is WatcherState.SYNCED and not s.is_full for s in synced)
+        assert all(s.state is WatcherState.FUTURE and s.next_revision > self.revision + 1 for s in self._future)
+        assert all(s.state is WatcherState.UNSYNCED and not s.is_full for s in self._ready)
         assert all(s.next_revision <= self.revision for s in [*self._ready, *full])
         assert [_when(s) for s in self._future] == sorted(_when(s) for s in self._future)
         for group in self._groups.values():

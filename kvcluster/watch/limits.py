@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
-class WatchLimits:
-    """Limits of one call of `Hub.catch_up`; the rest waits for the next one. Raises ValueError for values below 1.
+class CatchUpLimits:
+    """Limits of one call of `WatchHub.catch_up`; the rest waits for the next one. Raises ValueError for values below 1.
 
     max_batch_revisions: revisions of the history that one call walks, and so the most that one delivery spans
         (etcd: watchBatchMaxRevs).

@@ -1,4 +1,4 @@
-"""Finds the groups of watchers that want a key: single keys in a dict, ranges in a table of segments.
+"""Finds the watcher groups that match a key: single keys in a dict, ranges in a table of segments.
 
 The ends of all watched ranges divide the key space into segments; all keys of a segment are wanted by the same groups. So a
 look-up is one binary search, whatever the number of ranges. Three ranges and their table:
@@ -19,27 +19,27 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 
 from kvcluster.mvcc import TO_THE_END
-from kvcluster.watch.subscription import Group
+from kvcluster.watch.subscription import WatcherGroup
 
 
 class GroupTable:
-    """See the module. The range of a group has key < range_end, or TO_THE_END."""
+    """The watcher groups by key and range. The range of a group has key < range_end, or TO_THE_END."""
 
     __slots__ = ("_exact", "_bounds", "_cover", "_uses")
 
     def __init__(self) -> None:
-        self._exact: dict[bytes, tuple[Group, ...]] = {}
+        self._exact: dict[bytes, tuple[WatcherGroup, ...]] = {}
         self._bounds: list[bytes] = []
-        self._cover: list[tuple[Group, ...]] = []
+        self._cover: list[tuple[WatcherGroup, ...]] = []
         self._uses: dict[bytes, int] = {}  # bound -> number of ranges that begin or end there
 
-    def find(self, key: bytes) -> tuple[Group, ...]:
+    def find(self, key: bytes) -> tuple[WatcherGroup, ...]:
         """The groups that want `key`: those of the single key, then those of ranges, each in order of creation."""
         exact = self._exact.get(key, ())
         segment = bisect_right(self._bounds, key)
         return exact + self._cover[segment - 1] if segment else exact
 
-    def add(self, group: Group) -> None:
+    def add(self, group: WatcherGroup) -> None:
         """Adds a group, which must be newer than all groups in the table."""
         if not group.range_end:
             self._exact[group.key] = (*self._exact.get(group.key, ()), group)
@@ -49,7 +49,7 @@ class GroupTable:
         for segment in self._segments(group):
             self._cover[segment] = (*self._cover[segment], group)
 
-    def remove(self, group: Group) -> None:
+    def remove(self, group: WatcherGroup) -> None:
         if not group.range_end:
             left = tuple(other for other in self._exact[group.key] if other is not group)
             if left:
@@ -62,7 +62,7 @@ class GroupTable:
         for bound in _ends(group):
             self._leave(bound)
 
-    def _segments(self, group: Group) -> range:
+    def _segments(self, group: WatcherGroup) -> range:
         stop = len(self._bounds)
         if group.range_end != TO_THE_END:
             stop = bisect_left(self._bounds, group.range_end)
@@ -83,7 +83,7 @@ class GroupTable:
             position = bisect_left(self._bounds, bound)
             del self._bounds[position], self._cover[position]
 
-    def check_invariants(self, groups: list[Group]) -> None:
+    def check_invariants(self, groups: list[WatcherGroup]) -> None:
         """For tests: raises AssertionError if the table does not match `groups`, given in order of creation."""
         ranges = [group for group in groups if group.range_end]
         assert self._bounds == sorted({bound for group in ranges for bound in _ends(group)})
@@ -95,5 +95,5 @@ class GroupTable:
             assert self._exact[key] == tuple(g for g in groups if g.key == key and not g.range_end)
 
 
-def _ends(group: Group) -> tuple[bytes, ...]:
+def _ends(group: WatcherGroup) -> tuple[bytes, ...]:
     return (group.key,) if group.range_end == TO_THE_END else (group.key, group.range_end)

@@ -1,4 +1,4 @@
-"""The parts of a watch: the receiver of its events, the subscription, and the group of equal subscriptions.
+"""The types of a watch: the event receiver, the subscription, and the group of equal subscriptions.
 
 A *group* contains all subscriptions with the same (key, range_end, prev_kv, filters). Matching, filtering and joining bytes
 happens once per group, whatever the number of its watchers; each watcher then costs one call of its receiver.
@@ -18,20 +18,20 @@ class EventReceiver(Protocol):
     """Receives the events of a subscription. Only the hub calls it. It must not raise, and must not call the hub."""
 
     def deliver(self, subscription: Subscription, revision: int, events: Any, count: int) -> bool:
-        """Takes `count` events of whole revisions. False: no room, nothing was taken.
+        """Takes `count` events of whole revisions. Returns False, and takes nothing, to apply backpressure.
 
         events: bytes, concatenated for a WatchResponse; with `as_records` a list of Events. Both are shared by the group.
 
         With this call every matching event up to and including `revision` has been delivered. For a synced watcher that is the
         revision of the events; for the last batch of a catch-up it is the store's revision. After False the subscription pauses
-        until `Hub.resume`, and then gets the same events again.
+        until `WatchHub.resume`, and then gets the same events again.
         """
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
         """Called when the next event has been compacted. The subscription has ended."""
 
 
-class State(Enum):
+class WatcherState(Enum):
     """The states are drawn in hub.py."""
 
     FUTURE = "future"
@@ -41,7 +41,7 @@ class State(Enum):
 
 
 class Subscription:
-    """One watcher. Created by `Hub.subscribe`; all attributes except `tag` belong to the hub.
+    """One watcher. Created by `WatchHub.subscribe`; all attributes except `tag` belong to the hub.
 
     tag: any value of the owner, such as its watch id; the hub does not use it.
     start_revision: as requested; 0 = from the revision after its creation.
@@ -50,14 +50,20 @@ class Subscription:
     __slots__ = ("receiver", "tag", "group", "order", "start_revision", "state", "next_revision", "is_full")
 
     def __init__(
-        self, receiver: EventReceiver, tag: Any, group: Group, order: int, start_revision: int, next_revision: int
+        self,
+        receiver: EventReceiver,
+        tag: Any,
+        group: WatcherGroup,
+        order: int,
+        start_revision: int,
+        next_revision: int,
     ) -> None:
         self.receiver = receiver
         self.tag = tag
         self.group = group
         self.order = order
         self.start_revision = start_revision
-        self.state = State.GONE
+        self.state = WatcherState.GONE
         self.next_revision = next_revision  # used while future or unsynced: a synced one is always up to date
         self.is_full = False
 
@@ -65,7 +71,7 @@ class Subscription:
         return f"Subscription({self.tag!r}, {self.group!r}, {self.state.value}, next={self.next_revision})"
 
 
-class Group:
+class WatcherGroup:
     """Subscriptions that want the same events in the same form. as_records: the store's Events, not their bytes."""
 
     __slots__ = (

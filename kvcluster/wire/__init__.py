@@ -1,4 +1,4 @@
-"""HTTP/2 and gRPC framing for clients and servers, without I/O. Header compression (HPACK) is done by the hpack library.
+"""Sans-I/O HTTP/2 and gRPC framing for clients and servers. The hpack library does header compression.
 
 method      the interface between services and transports
 server      ServerConnection: receives requests, calls handlers, sends responses
@@ -20,9 +20,9 @@ from kvcluster.wire.method import (
     LOW_WATER_BYTES,
     SERVER_STREAM,
     UNARY,
-    Method,
     Methods,
+    RpcMethod,
+    ServerStreamHandler,
     ServiceCall,
-    StreamHandler,
 )
-from kvcluster.wire.server import Call, ServerConnection
+from kvcluster.wire.server import ServerCall, ServerConnection

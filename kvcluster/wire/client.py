@@ -3,11 +3,11 @@
     connection.call_unary(path, payload, done)            done(Outcome), exactly once
     stream = connection.open_stream(path, on_message, on_end); stream.send(payload); stream.half_close(); stream.cancel()
 
-    waiting ──a stream is free──▶ begun ──answered, reset, lost──▶ ended (one Outcome)      cancel(): ended, without an Outcome
+    waiting ──a stream is free──▶ begun ──response, reset, lost──▶ ended (one Outcome)      cancel(): ended, without an Outcome
 
 Calls beyond the server's limit of concurrent streams wait, with the messages that they send. Every call that is not cancelled by
 the caller ends with one Outcome: a gRPC status, and whether the server can have received the call (`was_sent`). A call that was
-not sent can safely be repeated elsewhere.
+not sent can safely be retried elsewhere.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from kvcluster.wire import codes, frames
 from kvcluster.wire.blocks import encode_block
-from kvcluster.wire.http2 import Handler, Http2
+from kvcluster.wire.http2 import Http2, Http2Handler
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, encode_metadata, encode_timeout
 from kvcluster.wire.stream import CompressedMessage, Http2Stream, MessageTooLarge
@@ -27,7 +27,7 @@ CLIENT_LIMITS: Final = WireLimits(
     max_message_bytes=2**31 - 1,
     connection_window_bytes=64 * 1024 * 1024,
     stream_window_bytes=4 * 1024 * 1024,
-    max_nuisances=10_000,
+    max_overhead_frames=10_000,
 )
 MAX_KEPT_BLOCKS: Final = 256
 
@@ -118,7 +118,7 @@ class ClientStream(Http2Stream):
             self._on_end(outcome)
 
 
-class ClientConnection(Handler):
+class ClientConnection(Http2Handler):
     """Pass received bytes to `receive`, and write what `take_output` returns."""
 
     def __init__(
@@ -301,16 +301,18 @@ class ClientConnection(Handler):
         status = head.http_status
         if not ended:
             if status not in (b"", b"200") and not status.startswith(b"1"):
-                self._end(stream, Outcome(codes.of_http_status(status), f"the server answered HTTP {_text(status)}"))
+                self._end(
+                    stream, Outcome(codes.of_http_status(status), f"the server responded with HTTP {_text(status)}")
+                )
             return
         code = head.grpc_status
         text = head.text
         payload = stream._payload
         if code is None:
             code = codes.of_http_status(status)
-            text = f"the answer has no grpc-status (HTTP {_text(status) or 'status missing'})"
+            text = f"the response has no grpc-status (HTTP {_text(status) or 'status missing'})"
         elif code == codes.OK and (stream.partial is not None or (payload is None and stream.is_unary)):
-            code, text = codes.INTERNAL, "the answer ended without a message, or within one"
+            code, text = codes.INTERNAL, "the response ended without a message, or within one"
         self._end(stream, Outcome(code, text, payload or b"", True, head.metadata))
 
     def on_data(self, stream: ClientStream, data: bytes, ended: bool) -> None:
@@ -324,7 +326,7 @@ class ClientConnection(Handler):
         if on_message is None:
             if messages:
                 if len(messages) > 1 or stream._payload is not None:
-                    self._end(stream, Outcome(codes.INTERNAL, "more than one message answers a unary call"))
+                    self._end(stream, Outcome(codes.INTERNAL, "a unary response has more than one message"))
                     return
                 stream._payload = messages[0]
         else:
@@ -332,7 +334,7 @@ class ClientConnection(Handler):
                 if stream._connection is not None:
                     on_message(message)
         if ended:
-            self._end(stream, Outcome(codes.INTERNAL, "the answer ended without trailers"))
+            self._end(stream, Outcome(codes.INTERNAL, "the response ended without trailers"))
 
     def _end(self, stream: ClientStream, outcome: Outcome) -> None:
         if stream.local_ended and stream.remote_ended:

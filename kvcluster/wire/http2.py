@@ -1,4 +1,4 @@
-"""An HTTP/2 connection without I/O (RFC 9113): parses received frames and calls a handler. Used by client and server.
+"""A sans-I/O HTTP/2 connection (RFC 9113) for clients and servers: parses received frames and calls a handler.
 
     receive(data) ─▶ frames ─▶ handler.on_open / on_head / on_data / on_reset / on_goaway
     handler       ─▶ outbox (wire/outbox.py) ─▶ take_output()
@@ -43,7 +43,7 @@ _LAST_DATA: Final = bytes((DATA, END_STREAM))
 """Type and flags of a DATA frame that ends its stream."""
 
 FORGIVEN: Final = 5
-"""By how much each `forgive` lowers the count of nuisances."""
+"""By how much each `forgive` lowers the count of overhead frames."""
 
 
 class ConnectionFault(Exception):
@@ -55,7 +55,7 @@ class ConnectionFault(Exception):
         self.text = text
 
 
-class Handler:
+class Http2Handler:
     """The layer above, which handles the events: server or client."""
 
     def parse_head(self, headers: list[tuple[bytes, bytes]]) -> Any:
@@ -83,7 +83,7 @@ class Http2:
     __deletable__ = ("take_output", "_handler")  # mypyc asks for this
 
     def __init__(
-        self, handler: Handler, *, is_client: bool, limits: WireLimits, on_output: Callable[[], object]
+        self, handler: Http2Handler, *, is_client: bool, limits: WireLimits, on_output: Callable[[], object]
     ) -> None:
         self.streams: dict[int, Any] = {}
         self.is_closed = False
@@ -117,7 +117,7 @@ class Http2:
         self.has_more = False
         """Whether more was received than one `receive` may handle: call it again after serving other connections, with new bytes
         or b""."""
-        self._nuisances = 0
+        self._overhead_frames = 0
         self._granted = 0
         """Sum of the peer's WINDOW_UPDATEs for the connection. Minus the window, it is the number of DATA bytes sent."""
         self._sent_at_ping = -1
@@ -178,7 +178,7 @@ class Http2:
                 elif kind in _CONTROL:
                     _CONTROL[kind](self, stream_id, flags, payload)
                 else:  # unknown frames are ignored (§5.5)
-                    self.count_nuisance()
+                    self.count_overhead()
             self._buffer = data[at:]
         except ConnectionFault as fault:
             self._break(fault)
@@ -245,7 +245,7 @@ class Http2:
             stream.remote_ended = True
         elif not stream.holds:
             if not payload:
-                self.count_nuisance()
+                self.count_overhead()
             self._top_up(stream)
         self._handler.on_data(stream, payload, ended)
 
@@ -289,7 +289,7 @@ class Http2:
         if len(block) > self._limits.max_header_list_bytes:
             raise ConnectionFault(frames.ENHANCE_YOUR_CALM, "header block too large")
         if not payload:
-            self.count_nuisance()
+            self.count_overhead()
         if flags & END_HEADERS:
             self._head_parts = None
             self._is_between_blocks = True
@@ -319,7 +319,7 @@ class Http2:
             self._receive_settings_ack()
             return
         self._is_between_blocks = True
-        self.count_nuisance()
+        self.count_overhead()
         for key, value in frames.parse_settings(payload):
             self._receive_setting(key, value)
         self.outbox.put(frame(frames.SETTINGS, ACK, 0))
@@ -366,7 +366,7 @@ class Http2:
         if not flags & ACK:
             sent = self._granted - self.outbox.window
             if sent == self._sent_at_ping:  # gRPC clients send a PING with each burst of data to measure the connection
-                self.count_nuisance()
+                self.count_overhead()
             self._sent_at_ping = sent
             self.outbox.put(frame(frames.PING, ACK, 0, payload))
 
@@ -418,22 +418,24 @@ class Http2:
 
     def _receive_priority(self, stream_id: int, flags: int, payload: bytes) -> None:
         """Deprecated (§5.3): only the format is checked."""
-        self.count_nuisance()
+        self.count_overhead()
         if not stream_id:
             raise ConnectionFault(PROTOCOL_ERROR, "PRIORITY for stream 0")
         if len(payload) != 5:
             raise ConnectionFault(FRAME_SIZE_ERROR, "malformed PRIORITY")
 
-    def count_nuisance(self) -> None:
-        """Counts a frame that costs work but transfers no data. Raises ConnectionFault above `limits.max_nuisances`."""
-        self._nuisances += 1
-        if self._nuisances > self._limits.max_nuisances:
+    def count_overhead(self) -> None:
+        """Counts a frame that costs work but transfers no data. Raises ConnectionFault above `limits.max_overhead_frames`."""
+        self._overhead_frames += 1
+        if self._overhead_frames > self._limits.max_overhead_frames:
             raise ConnectionFault(frames.ENHANCE_YOUR_CALM, "too many frames without data")
 
     def forgive(self) -> None:
-        """Lowers the count of nuisances. Call it several times a second, so that a normal client never reaches the limit."""
-        if self._nuisances:
-            self._nuisances -= min(self._nuisances, FORGIVEN)
+        """Lowers the count of overhead frames. Call it several times a second, so that normal clients stay below the
+        limit.
+        """
+        if self._overhead_frames:
+            self._overhead_frames -= min(self._overhead_frames, FORGIVEN)
 
     def _break(self, fault: ConnectionFault) -> None:
         self.fault = fault
@@ -457,8 +459,8 @@ class Http2:
     def _end_local(self, stream: Http2Stream) -> None:
         """Our side has ended. On a server this ends the call: a client that is still sending is told to stop (§8.1)."""
         stream.local_ended = True
-        if self._nuisances:
-            self._nuisances -= 1
+        if self._overhead_frames:
+            self._overhead_frames -= 1
         if stream.remote_ended:
             self.forget(stream)
         elif not self._is_client:
@@ -472,7 +474,7 @@ class Http2:
 
     def break_stream(self, stream: Any, code: int) -> None:
         """Ends a stream with RST_STREAM because of an error of the peer, and tells the handler."""
-        self.count_nuisance()
+        self.count_overhead()
         self.reset(stream, code)
         self._handler.on_reset(stream, code)
 

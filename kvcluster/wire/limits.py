@@ -11,13 +11,13 @@ class WireLimits:
 
     max_message_bytes: a larger gRPC message ends its call with RESOURCE_EXHAUSTED (etcd: 1.5 MiB + 512 KiB).
     connection_window_bytes, stream_window_bytes: the peer may send this much before it has to wait for a WINDOW_UPDATE.
-    max_concurrent_streams: further streams are rejected, and the client may try them again.
+    max_concurrent_streams: further streams are rejected, and the client may retry them.
     max_queued_bytes: total size of the responses that wait because of flow control. Above it, new streams are rejected, and these
         calls end with RESOURCE_EXHAUSTED: unary ones whose response would have to wait, and streams with many unread responses
         whose client sends a further request.
     max_header_list_bytes: a larger header block ends the connection.
-    max_nuisances: a nuisance is a frame that costs work but transfers no data: SETTINGS, PRIORITY, a frame of unknown type, empty
-        DATA or CONTINUATION, a PING without DATA since the previous PING, the cancellation of an unanswered call, a stream error.
+    max_overhead_frames: these frames cost work but transfer no data: SETTINGS, PRIORITY, a frame of unknown type, empty
+        DATA or CONTINUATION, a PING without DATA since the previous PING, the cancellation of a pending call, a stream error.
         Completed calls and time (Http2.forgive) lower the count. Above the limit, the connection ends with ENHANCE_YOUR_CALM, as
         in other servers since CVE-2023-44487 ("rapid reset").
     max_taken_at_once: number of frames and streamed messages that one call of `receive` handles. If there are more, it sets
@@ -31,6 +31,6 @@ class WireLimits:
     max_concurrent_streams: int = 1_000_000
     max_queued_bytes: int = 64 * 1024 * 1024
     max_header_list_bytes: int = 64 * 1024
-    max_nuisances: int = 1000
+    max_overhead_frames: int = 1000
     max_taken_at_once: int = 2**62
     max_unsent_frames: int = 200_000

@@ -1,4 +1,4 @@
-"""Encodes and decodes gRPC metadata and timeouts in HTTP/2 headers (gRPC over HTTP/2, "Custom-Metadata" and "Timeout").
+"""Encodes and decodes gRPC metadata and timeouts (gRPC over HTTP/2, "Custom-Metadata" and "Timeout").
 
 A key that ends in "-bin" has a binary value, sent in base64 with or without padding. The values of a repeated key are joined by
 commas.

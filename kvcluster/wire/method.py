@@ -1,11 +1,11 @@
 """The interface between services and transports: a table of methods, served by our own transport and by grpc.aio.
 
-    Methods = {b"/etcdserverpb.KV/Put": Method(UNARY, put), …}
+    Methods = {b"/etcdserverpb.KV/Put": RpcMethod(UNARY, put), …}
 
     unary      handler(call, payload) -> None; at once or later, exactly one of
                call.reply(*chunks)           the chunks concatenate to the response message
                call.fail(code, text)
-    streaming  handler(call) -> StreamHandler; then call.send(*chunks) per message and call.finish(code, text) at the end
+    streaming  handler(call) -> ServerStreamHandler; then call.send(*chunks) per message and call.finish(code, text) at the end
 
 Handlers are synchronous and never block. If the client cancels a call or its deadline passes, `is_active` becomes False, and
 replies are ignored.
@@ -28,7 +28,7 @@ HIGH_WATER_BYTES: Final = 256 * 1024
 LOW_WATER_BYTES: Final = 64 * 1024
 
 
-class StreamHandler(Protocol):
+class ServerStreamHandler(Protocol):
     """The service's side of a streaming call. For a SERVER_STREAM there is one message, then on_half_close."""
 
     def on_message(self, payload: bytes) -> None: ...
@@ -65,7 +65,7 @@ class ServiceCall(Protocol):
 
     def when_cancelled(self, callback: Callable[[], object]) -> None:
         """For slow unary calls: `callback` is called if the call is cancelled before the reply. (Streams have
-        StreamHandler.on_cancel.)"""
+        ServerStreamHandler.on_cancel.)"""
 
     def reply(self, *chunks: bytes) -> None: ...
 
@@ -77,11 +77,11 @@ class ServiceCall(Protocol):
 
 
 @dataclass(frozen=True)
-class Method:
+class RpcMethod:
     """kind: UNARY, SERVER_STREAM or BIDI."""
 
     kind: int
     handler: Callable[..., Any]
 
 
-Methods = Mapping[bytes, Method]
+Methods = Mapping[bytes, RpcMethod]

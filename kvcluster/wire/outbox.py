@@ -52,7 +52,7 @@ _EMPTY_TABLE: Final = b"\x20"
 """HPACK: "the dynamic table has size 0" (RFC 7541 §6.3). Ours is always empty."""
 
 
-class Answer:
+class ResponseFrames:
     """The header blocks that begin and end a unary response, which are the same for all, and the first bytes of their frames."""
 
     __slots__ = ("head", "trailers", "head_start", "trailers_start")
@@ -254,7 +254,7 @@ class Outbox:
         stream.queued_bytes += len(data)
         self.queued_bytes += len(data)
 
-    def answer(self, stream: Http2Stream, answer: Answer, chunks: Sequence[bytes]) -> bool:
+    def respond(self, stream: Http2Stream, response: ResponseFrames, chunks: Sequence[bytes]) -> bool:
         """Sends a whole unary response: HEADERS, one message and trailers, at once if the windows allow it. Returns False, and
         sends nothing, if it would have to wait and too much is waiting already."""
         size = 0
@@ -271,9 +271,9 @@ class Outbox:
         ):
             if self.queued_bytes > self._max_queued_bytes:
                 return False
-            self.head(stream, answer.head)
+            self.head(stream, response.head)
             self.message(stream, chunks)
-            self.end(stream, answer.trailers)
+            self.end(stream, response.trailers)
             return True
         self.window -= length
         self.room -= length
@@ -282,9 +282,17 @@ class Outbox:
             self._on_output()
         # The same bytes as those of frame_head and message_frame_head, which would cost a quarter of a response.
         id = stream.id.to_bytes(4, "big")
-        output += (answer.head_start, id, answer.head, length.to_bytes(3, "big"), _DATA, id, size.to_bytes(5, "big"))
+        output += (
+            response.head_start,
+            id,
+            response.head,
+            length.to_bytes(3, "big"),
+            _DATA,
+            id,
+            size.to_bytes(5, "big"),
+        )
         output += chunks
-        output += (answer.trailers_start, id, answer.trailers)
+        output += (response.trailers_start, id, response.trailers)
         self._on_ended(stream)
         return True
 

@@ -1,12 +1,12 @@
-"""The server's side of a gRPC connection, without I/O: receives requests, calls the methods' handlers, sends responses.
+"""The sans-I/O server side of a gRPC connection: receives requests, calls their handlers, sends responses.
 
     HEADERS ─▶ Call ─▶ DATA… END_STREAM ─▶ handler(call, payload) ─▶ call.reply ─▶ HEADERS, DATA, trailers     unary
     HEADERS ─▶ Call ─▶ handler(call) ─▶ on_message per message … call.send … ─▶ call.finish ─▶ trailers        streaming
 
 If the windows allow it, a unary response is sent as three frames at once. A call that fails before its response has only trailers
-(gRPC over HTTP/2, "Responses"). A Call is also its HTTP/2 stream, so that a request needs only one object.
+(gRPC over HTTP/2, "Responses"). A ServerCall is also its HTTP/2 stream, so that a request needs only one object.
 
-A call ends when it has been answered, when the client resets it, when its deadline passes (`expire`, called by the owner), or
+A call ends when it has its response, when the client resets it, when its deadline passes (`expire`, called by the owner), or
 when the connection is lost. `is_active` is then False, and further responses are ignored. If a handler raises, its call fails
 with INTERNAL and `on_bug` is called; other calls of the connection are not affected.
 """
@@ -20,26 +20,26 @@ from typing import Final
 from kvcluster.wire import codes, frames
 from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.call_counts import CallCount, CallCounts
-from kvcluster.wire.http2 import Handler, Http2
+from kvcluster.wire.http2 import Http2, Http2Handler
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
-from kvcluster.wire.method import BIDI, UNARY, Method, Methods, StreamHandler
-from kvcluster.wire.outbox import Answer
+from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler
+from kvcluster.wire.outbox import ResponseFrames
 from kvcluster.wire.stream import CompressedMessage, Http2Stream, MessageTooLarge
 
 _HEAD_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 _HEAD: Final = encode_block(_HEAD_FIELDS)
-_OK: Final = Answer(_HEAD, encode_block([(b"grpc-status", b"0")]))
+_OK: Final = ResponseFrames(_HEAD, encode_block([(b"grpc-status", b"0")]))
 _UNREAD: Final = "the client does not read its responses"
 _TOO_MUCH_WAITS: Final = encode_block(
     [*_HEAD_FIELDS, (b"grpc-status", b"%d" % codes.RESOURCE_EXHAUSTED), (b"grpc-message", _UNREAD.encode())]
 )
 MAX_STATUS_TEXT_BYTES: Final = 8 * 1024
-"""Longer texts are cut, because clients reject much larger trailers."""
+"""Longer status messages are truncated, because clients reject much larger trailers."""
 
 
 @dataclass(frozen=True)
-class Head:
+class RequestHead:
     """The decoded headers of a request; cached, because clients repeat them.
 
     path: the name of a method, or b"" if no method can handle the request. The method is looked up for each request, because a
@@ -56,7 +56,7 @@ class Head:
     calls: CallCount | None = None
 
 
-class Call(Http2Stream):
+class ServerCall(Http2Stream):
     """One call, as passed to a handler (wire.method.ServiceCall)."""
 
     __slots__ = (
@@ -66,7 +66,7 @@ class Call(Http2Stream):
         "_connection",
         "_method",
         "_handler",
-        "_has_answered",
+        "_has_responded",
         "_payload",
         "_calls",
     )
@@ -77,8 +77,8 @@ class Call(Http2Stream):
         send_window: int,
         receive_window: int,
         connection: ServerConnection,
-        head: Head,
-        method: Method | None,
+        head: RequestHead,
+        method: RpcMethod | None,
     ) -> None:
         # A copy of Http2Stream.__init__, because this runs for every request.
         self.id = id
@@ -98,8 +98,8 @@ class Call(Http2Stream):
         self.deadline_s: float | None = None
         self._connection: ServerConnection | None = connection
         self._method = method
-        self._handler: StreamHandler | None = None
-        self._has_answered = False
+        self._handler: ServerStreamHandler | None = None
+        self._has_responded = False
         self._payload: bytes | None = None
         self._calls = head.calls
 
@@ -132,7 +132,7 @@ class Call(Http2Stream):
             if self.timeout_s is not None:
                 connection.forget_deadline(self)
             outbox = connection.http2.outbox
-            if not outbox.answer(self, _OK, chunks):
+            if not outbox.respond(self, _OK, chunks):
                 outbox.head(self, _TOO_MUCH_WAITS, ended=True)
 
     def fail(self, code: int, text: str) -> None:
@@ -144,8 +144,8 @@ class Call(Http2Stream):
         if connection is None:
             return
         outbox = connection.http2.outbox
-        if not self._has_answered:
-            self._has_answered = True
+        if not self._has_responded:
+            self._has_responded = True
             outbox.head(self, _HEAD)
         outbox.message(self, chunks)
 
@@ -162,7 +162,7 @@ class Call(Http2Stream):
         if text:
             status.append((b"grpc-message", _cut(codes.encode_message(text))))
         outbox = connection.http2.outbox
-        if self._has_answered:
+        if self._has_responded:
             outbox.end(self, encode_block(status))
         else:
             outbox.head(self, encode_block([*_HEAD_FIELDS, *status]), ended=True)
@@ -191,7 +191,7 @@ class _WaitingUnary:
     def on_drain(self) -> None: ...
 
 
-class ServerConnection(Handler):
+class ServerConnection(Http2Handler):
     """Pass received bytes to `receive`, and write what `take_output` returns."""
 
     __deletable__ = ("receive", "take_output")  # mypyc asks for this
@@ -218,7 +218,7 @@ class ServerConnection(Handler):
         self._on_bug = on_bug
         self._counts = CallCounts() if counts is None else counts
         self._is_leaving = False
-        self._timed: dict[int, Call] = {}
+        self._timed: dict[int, ServerCall] = {}
         self.http2 = Http2(self, is_client=False, limits=limits, on_output=on_output)
         self.receive = self.http2.receive
         self.take_output = self.http2.take_output
@@ -245,7 +245,7 @@ class ServerConnection(Handler):
         """Ends calls whose deadline (grpc-timeout) has passed. now_s: any monotonic clock.
 
         A deadline counts from the first `expire` after the call's start, so it may be late by the interval of the calls. Each
-        `expire` also lowers the client's count of nuisances.
+        `expire` also lowers the client's count of overhead frames.
         """
         self.http2.forgive()
         if not self._timed:
@@ -256,7 +256,7 @@ class ServerConnection(Handler):
             elif call.deadline_s is not None and call.deadline_s <= now_s:
                 self._reject(call, codes.DEADLINE_EXCEEDED, "context deadline exceeded")
 
-    def forget_deadline(self, call: Call) -> None:
+    def forget_deadline(self, call: ServerCall) -> None:
         self._timed.pop(call.id, None)
 
     def lost(self) -> None:
@@ -273,34 +273,34 @@ class ServerConnection(Handler):
 
     # ---- http2.Handler ----
 
-    def parse_head(self, headers: list[tuple[bytes, bytes]]) -> Head:
+    def parse_head(self, headers: list[tuple[bytes, bytes]]) -> RequestHead:
         fields = dict(headers)
         path = fields.get(b":path")
         verb = fields.get(b":method")
         if path is None or verb is None:
-            return Head(b"", is_malformed=True)
+            return RequestHead(b"", is_malformed=True)
         if verb != b"POST":
-            return Head(b"", http_status=b"405")
+            return RequestHead(b"", http_status=b"405")
         if not fields.get(b"content-type", b"").startswith(b"application/grpc"):
-            return Head(b"", http_status=b"415")
+            return RequestHead(b"", http_status=b"415")
         try:
             metadata = decode_metadata(headers)
         except ValueError as error:
-            return Head(b"", rejection=(codes.INTERNAL, str(error)))
+            return RequestHead(b"", rejection=(codes.INTERNAL, str(error)))
         try:
             timeout = fields.get(b"grpc-timeout")
             timeout_s = None if timeout is None else parse_timeout(timeout)
         except ValueError as error:
-            return Head(b"", metadata, rejection=(codes.INTERNAL, f"malformed grpc-timeout: {error}"))
+            return RequestHead(b"", metadata, rejection=(codes.INTERNAL, f"malformed grpc-timeout: {error}"))
         if path not in self._methods:
-            return Head(b"", metadata, rejection=(codes.UNIMPLEMENTED, _unknown(path, self._methods)))
+            return RequestHead(b"", metadata, rejection=(codes.UNIMPLEMENTED, _unknown(path, self._methods)))
         calls = self._counts.find(path, str(metadata.get("client-api-version", "unknown")))
-        return Head(path, metadata, timeout_s, calls=calls)
+        return RequestHead(path, metadata, timeout_s, calls=calls)
 
-    def on_open(self, stream_id: int, head: Head, ended: bool) -> None:
+    def on_open(self, stream_id: int, head: RequestHead, ended: bool) -> None:
         http2 = self.http2
         method = self._methods.get(head.path)
-        call = Call(stream_id, http2.outbox.stream_window, http2.initial_receive_window, self, head, method)
+        call = ServerCall(stream_id, http2.outbox.stream_window, http2.initial_receive_window, self, head, method)
         call.remote_ended = ended
         http2.streams[stream_id] = call
         if (
@@ -324,7 +324,7 @@ class ServerConnection(Handler):
             elif ended:
                 call.fail(codes.INTERNAL, "the request has no message")
 
-    def _reject_head(self, call: Call, head: Head) -> None:
+    def _reject_head(self, call: ServerCall, head: RequestHead) -> None:
         if head.rejection is not None:
             call.fail(*head.rejection)
             return
@@ -334,7 +334,7 @@ class ServerConnection(Handler):
         else:
             self.http2.outbox.head(call, encode_block([(b":status", head.http_status)]), ended=True)
 
-    def _start_stream(self, call: Call, method: Method) -> None:
+    def _start_stream(self, call: ServerCall, method: RpcMethod) -> None:
         try:
             handler = method.handler(call)
         except Exception as error:  # a bug in the service
@@ -343,14 +343,14 @@ class ServerConnection(Handler):
         if call.is_active:
             call._handler = handler
 
-    def on_head(self, stream: Call, head: Head, ended: bool) -> None:
+    def on_head(self, stream: ServerCall, head: RequestHead, ended: bool) -> None:
         """The client's trailers. They only mean that it has finished sending."""
         if ended:
             self.on_data(stream, b"", True)
         else:
             self.http2.break_stream(stream, frames.PROTOCOL_ERROR)
 
-    def on_data(self, stream: Call, data: bytes, ended: bool) -> None:
+    def on_data(self, stream: ServerCall, data: bytes, ended: bool) -> None:
         if stream._connection is None:
             return
         method = stream._method
@@ -394,7 +394,9 @@ class ServerConnection(Handler):
         except Exception as error:  # a bug in the service
             self._report(stream, error)
 
-    def _receive_request(self, call: Call, method: Method, messages: list[bytes] | tuple[()], ended: bool) -> None:
+    def _receive_request(
+        self, call: ServerCall, method: RpcMethod, messages: list[bytes] | tuple[()], ended: bool
+    ) -> None:
         if messages:
             if call._payload is not None or len(messages) > 1:
                 call.fail(codes.INTERNAL, "the request has more than one message")
@@ -413,7 +415,7 @@ class ServerConnection(Handler):
                 if call._handler is not None:
                     call._handler.on_half_close()
 
-    def _half_close(self, call: Call) -> None:
+    def _half_close(self, call: ServerCall) -> None:
         if call._handler is None:
             return
         if call.partial is not None:
@@ -421,22 +423,22 @@ class ServerConnection(Handler):
         else:
             call._handler.on_half_close()
 
-    def _report(self, call: Call, error: Exception) -> None:
+    def _report(self, call: ServerCall, error: Exception) -> None:
         self._on_bug(error)
         self._reject(call, codes.INTERNAL, f"internal error: {type(error).__name__}")
 
-    def _reject(self, call: Call, code: int, text: str) -> None:
+    def _reject(self, call: ServerCall, code: int, text: str) -> None:
         """Ends a call without involving its service."""
         handler = call._handler
         call.finish(code, text)
         self._notify_cancelled(handler)
 
-    def on_reset(self, stream: Call, code: int) -> None:
+    def on_reset(self, stream: ServerCall, code: int) -> None:
         self._cancel(stream)
-        if not stream._has_answered:
-            self.http2.count_nuisance()
+        if not stream._has_responded:
+            self.http2.count_overhead()
 
-    def _cancel(self, call: Call) -> None:
+    def _cancel(self, call: ServerCall) -> None:
         call.count_end(codes.CANCELLED)
         handler = call._handler
         call._handler = None
@@ -444,14 +446,14 @@ class ServerConnection(Handler):
         self.forget_deadline(call)
         self._notify_cancelled(handler)
 
-    def _notify_cancelled(self, handler: StreamHandler | None) -> None:
+    def _notify_cancelled(self, handler: ServerStreamHandler | None) -> None:
         if handler is not None:
             try:
                 handler.on_cancel()
             except Exception as error:  # a bug in the service
                 self._on_bug(error)
 
-    def on_drain(self, stream: Call) -> None:
+    def on_drain(self, stream: ServerCall) -> None:
         if stream._handler is not None:
             try:
                 stream._handler.on_drain()
@@ -463,7 +465,7 @@ class ServerConnection(Handler):
 
 
 def _cut(message: bytes) -> bytes:
-    """Cuts the text to MAX_STATUS_TEXT_BYTES, without splitting a %XX."""
+    """Truncates the status message to MAX_STATUS_TEXT_BYTES, without splitting a %XX."""
     if len(message) <= MAX_STATUS_TEXT_BYTES:
         return message
     cut = message[:MAX_STATUS_TEXT_BYTES]
@@ -472,7 +474,7 @@ def _cut(message: bytes) -> bytes:
 
 
 def _unknown(path: bytes, methods: Methods) -> str:
-    """grpc-go's error text for an unknown method."""
+    """grpc-go's error message for an unknown method."""
     service, slash, method = path.decode("latin-1").removeprefix("/").rpartition("/")
     if not slash:
         return f"malformed method name: {path.decode('latin-1')!r}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from kvcluster.encoding.packed import GROUP, GROUP_BYTES, MAX_BYTES, MIN_BYTES, PAUSE, Packed, Packer, _open
+from kvcluster.encoding.packed import GROUP, GROUP_BYTES, MAX_BYTES, MIN_BYTES, SKIPPED_VALUES, Packed, Packer, _open
 from kvcluster.mvcc import Store
 from kvcluster.mvcc.history import BLOCK
 
@@ -47,7 +47,7 @@ def test_values_that_cannot_be_compressed_are_left_alone_and_cost_little():
     """After a group of them, the next ones are not even tried."""
     packer, random = Packer[_Record](), Random(1)
     assert not any(_add(packer, [random.randbytes(1000) for _ in range(GROUP)]))
-    assert not any(_add(packer, [bytes(1000)] * PAUSE)) and all(_add(packer, [bytes(1000)] * GROUP))
+    assert not any(_add(packer, [bytes(1000)] * SKIPPED_VALUES)) and all(_add(packer, [bytes(1000)] * GROUP))
 
 
 def test_the_newest_values_stay_plain_and_no_value_is_compressed_twice():

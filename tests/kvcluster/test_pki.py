@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from apiserver.cluster import LocalCluster
 from kvcluster.security.pki import (
-    Pair,
+    KeyPair,
     issue_client,
     issue_serving,
     load_pair,
@@ -27,16 +27,16 @@ AUTHORITY = make_authority()
 PEM = serialization.Encoding.PEM
 
 
-def signed_request() -> Pair:
+def signed_request() -> KeyPair:
     """A client certificate for a certificate signing request, as the controllers sign it."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ada")])
     request = x509.CertificateSigningRequestBuilder().subject_name(name).sign(key, hashes.SHA256()).public_bytes(PEM)
     private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    return Pair(sign_request(AUTHORITY, parse_request(request), ["client auth"], 86_400.0), private)
+    return KeyPair(sign_request(AUTHORITY, parse_request(request), ["client auth"], 86_400.0), private)
 
 
-def strict_context(protocol: int, own: Pair, directory: Path) -> ssl.SSLContext:
+def strict_context(protocol: int, own: KeyPair, directory: Path) -> ssl.SSLContext:
     """A context that demands a certificate of AUTHORITY, and checks it as Python 3.13 and newer do by default."""
     context = ssl.SSLContext(protocol)
     context.verify_mode = ssl.CERT_REQUIRED
@@ -52,7 +52,7 @@ def strict_context(protocol: int, own: Pair, directory: Path) -> ssl.SSLContext:
     [issue_client(AUTHORITY, "ada"), issue_client(AUTHORITY, "ada", for_kubeconfig=True), signed_request()],
     ids=["client", "kubeconfig", "signed request"],
 )
-def test_strict_servers_and_clients_accept_the_certificates(client: Pair, tmp_path: Path):
+def test_strict_servers_and_clients_accept_the_certificates(client: KeyPair, tmp_path: Path):
     """Both sides shake hands in memory."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     serving = strict_context(ssl.PROTOCOL_TLS_SERVER, issue_serving(AUTHORITY, ["localhost"]), tmp_path)
@@ -69,10 +69,10 @@ def test_strict_servers_and_clients_accept_the_certificates(client: Pair, tmp_pa
 
 
 def test_keys_in_kubeconfigs_are_rsa_keys():
-    """fabric8, the client of most Java programs, takes every key for an RSA key."""
+    """fabric8, the client of most Java applications, takes every key for an RSA key."""
     with LocalCluster(nodes=0, scheduler=None, controllers=(), tls=True) as cluster:
         for kubeconfig in (cluster.kubeconfig(), cluster.kubeconfig("ada")):
             user = kubeconfig["users"][0]["user"]
-            pair = Pair(*(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
+            pair = KeyPair(*(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
             assert isinstance(load_pair(pair)[1], rsa.RSAPrivateKey)
             assert pair.key.startswith(b"-----BEGIN PRIVATE KEY-----"), "not PKCS #8, which Java reads itself"

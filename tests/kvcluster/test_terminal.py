@@ -1,4 +1,4 @@
-"""What text from elsewhere looks like on a terminal."""
+"""Untrusted strings are sanitized before they reach a terminal."""
 
 from __future__ import annotations
 

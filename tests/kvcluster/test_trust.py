@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from apiserver.server.upstreams import tls_context
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.kubeconfig import load_kubeconfig
-from kvcluster.security.pki import Pair, load_pair
+from kvcluster.security.pki import KeyPair, load_pair
 from kvcluster.security.tls import build_grpc_client_context, build_peer_client_context, build_server_context
 from kvcluster.security.trust import build_client_context, load_certificate
 
@@ -27,7 +27,7 @@ HOST = "server.example"
 PEM = serialization.Encoding.PEM
 
 
-def issue(name: str, issuer: Pair | None = None, *, is_ca: bool = False, has_san: bool = True, key=None) -> Pair:
+def issue(name: str, issuer: KeyPair | None = None, *, is_ca: bool = False, has_san: bool = True, key=None) -> KeyPair:
     """A certificate as `openssl req` makes it: without key usage and key identifiers."""
     key = key or ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name.from_rfc4514_string(f"CN={name}")
@@ -41,7 +41,7 @@ def issue(name: str, issuer: Pair | None = None, *, is_ca: bool = False, has_san
     if has_san and not is_ca:
         builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
     private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    return Pair(builder.sign(signer, hashes.SHA256()).public_bytes(PEM), private)
+    return KeyPair(builder.sign(signer, hashes.SHA256()).public_bytes(PEM), private)
 
 
 ROOT = issue("root", is_ca=True)
@@ -80,7 +80,7 @@ CLIENTS: dict[str, Callable[[Path], ssl.SSLContext]] = {
 }
 
 
-def serving(pair: Pair) -> ssl.SSLContext:
+def serving(pair: KeyPair) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     load_certificate(context, pair.certificate + pair.key)
     return context

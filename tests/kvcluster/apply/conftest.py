@@ -10,7 +10,7 @@ from kvcluster import pb
 from kvcluster.apply import Applied, Applier, State
 from kvcluster.lease import Lessor
 from kvcluster.mvcc import Store
-from kvcluster.watch import Hub, Subscription
+from kvcluster.watch import Subscription, WatchHub
 
 
 class StateMachine:
@@ -19,7 +19,7 @@ class StateMachine:
     def __init__(self) -> None:
         self.store = Store()
         self.lessor = Lessor()
-        self.hub = Hub(self.store)
+        self.hub = WatchHub(self.store)
         self.applier = Applier(State(self.store, self.lessor, self.hub))
         self.deliveries: list[tuple[int, bytes]] = []
         self.hub.subscribe(b"\0", b"\0", prev_kv=True, receiver=self)

@@ -22,7 +22,7 @@ from kvcluster.apply.wire import (
 from kvcluster.errors import CompactedError, EtcdError, FutureRevisionError
 from kvcluster.lease import Lessor
 from kvcluster.mvcc import KeyValue, Store
-from kvcluster.watch import Hub
+from kvcluster.watch import WatchHub
 from tests.kvcluster.mvcc.test_mvcc_encoding import to_message
 
 int64s = st.integers(-(2**63), 2**63 - 1)
@@ -140,7 +140,7 @@ def test_random_range_requests_return_what_the_model_returns() -> None:
 def compare_ranges(random: Random) -> None:
     """Writes up to 15 revisions, compacts some of them, and compares the responses of 10 requests with the model."""
     store = Store()
-    applier = Applier(State(store, Lessor(), Hub(store)))
+    applier = Applier(State(store, Lessor(), WatchHub(store)))
     states: list[dict[bytes, KeyValue]] = [{}, {}]
     for _ in range(random.randrange(15)):
         key, value = random.choice(KEYS), random.choice([b"", b"1", b"2", None])

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster import errors
-from kvcluster.auth import NOBODY, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthStore, Identity, KeyRanges, Permission
+from kvcluster.auth import NOBODY, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthInfo, AuthStore, KeyPermission, KeyRanges
 
 
 @pytest.fixture
@@ -20,16 +20,16 @@ def auth() -> AuthStore:
     store.grant_role(ROOT, ROOT)
     store.add_user("alice", b"hash of alice")
     store.add_role("writer")
-    store.grant_permission("writer", Permission(READWRITE, b"a", b"b"))
-    store.grant_permission("writer", Permission(READ, b"x", b""))
-    store.grant_permission("writer", Permission(WRITE, b"y", b"\0"))
+    store.grant_permission("writer", KeyPermission(READWRITE, b"a", b"b"))
+    store.grant_permission("writer", KeyPermission(READ, b"x", b""))
+    store.grant_permission("writer", KeyPermission(WRITE, b"y", b"\0"))
     store.grant_role("alice", "writer")
     store.enable()
     return store
 
 
-def identity_of_alice(auth: AuthStore) -> Identity:
-    return Identity("alice", auth.revision)
+def identity_of_alice(auth: AuthStore) -> AuthInfo:
+    return AuthInfo("alice", auth.revision)
 
 
 def test_everything_is_allowed_while_auth_is_disabled() -> None:
@@ -60,12 +60,12 @@ def test_enabling_requires_the_user_root_with_the_role_root() -> None:
     ("who", "error"),
     [
         (NOBODY, errors.UserEmptyError),
-        (Identity("alice", 1), errors.AuthOldRevisionError),
-        (Identity("gone", 1 << 60), errors.PermissionDeniedError),
+        (AuthInfo("alice", 1), errors.AuthOldRevisionError),
+        (AuthInfo("gone", 1 << 60), errors.PermissionDeniedError),
         (SYSTEM, None),
     ],
 )
-def test_identities_that_are_rejected_or_allowed(auth: AuthStore, who: Identity, error: type[Exception] | None) -> None:
+def test_identities_that_are_rejected_or_allowed(auth: AuthStore, who: AuthInfo, error: type[Exception] | None) -> None:
     if error is None:
         auth.check_put(who, b"q", b"\0")
     else:
@@ -101,7 +101,7 @@ def test_changed_permissions_apply_at_once(auth: AuthStore) -> None:
     auth.revoke_permission("writer", b"a", b"b")
     with pytest.raises(errors.PermissionDeniedError):
         auth.check_range(identity_of_alice(auth), b"a")
-    auth.grant_permission("writer", Permission(READ, b"a", b""))
+    auth.grant_permission("writer", KeyPermission(READ, b"a", b""))
     auth.check_range(identity_of_alice(auth), b"a")
     auth.delete_role("writer")
     assert auth.user("alice").roles == []
@@ -111,7 +111,7 @@ def test_changed_permissions_apply_at_once(auth: AuthStore) -> None:
 
 def test_a_range_may_be_covered_by_several_roles(auth: AuthStore) -> None:
     auth.add_role("more")
-    auth.grant_permission("more", Permission(READ, b"b", b"c"))
+    auth.grant_permission("more", KeyPermission(READ, b"b", b"c"))
     auth.grant_role("alice", "more")
     auth.check_range(identity_of_alice(auth), b"a", b"c")
 
@@ -130,7 +130,7 @@ REJECTED_CALLS: list[tuple[str, tuple[Any, ...], type[Exception]]] = [
     ("add_role", ("writer",), errors.RoleAlreadyExistsError),
     ("delete_role", ("nothing",), errors.RoleNotFoundError),
     ("delete_role", (ROOT,), errors.InvalidAuthManagementError),
-    ("grant_permission", ("nothing", Permission(READ, b"a", b"")), errors.RoleNotFoundError),
+    ("grant_permission", ("nothing", KeyPermission(READ, b"a", b"")), errors.RoleNotFoundError),
     ("revoke_permission", ("nothing", b"a", b""), errors.RoleNotFoundError),
     ("revoke_permission", ("writer", b"q", b""), errors.PermissionNotGrantedError),
     ("permissions", ("nothing",), errors.RoleNotFoundError),
@@ -186,7 +186,7 @@ def test_a_snapshot_contains_everything_except_tokens(auth: AuthStore) -> None:
 
 def test_request_of_an_administrator_from_before_a_new_password_is_rejected(auth: AuthStore) -> None:
     """A member without connection may have accepted the old password, and pass the request on when it is connected again."""
-    late = Identity(ROOT, auth.revision)
+    late = AuthInfo(ROOT, auth.revision)
     auth.add_role("other")
     auth.check_admin(late)
     auth.change_password(ROOT, b"new")
@@ -195,7 +195,7 @@ def test_request_of_an_administrator_from_before_a_new_password_is_rejected(auth
     for store in (auth, copy):
         with pytest.raises(errors.AuthOldRevisionError):
             store.check_admin(late)
-        store.check_admin(Identity(ROOT, auth.revision))
+        store.check_admin(AuthInfo(ROOT, auth.revision))
 
 
 def test_tokens_end_if_a_snapshot_has_newer_users(auth: AuthStore) -> None:

@@ -1,4 +1,4 @@
-"""Generates random sequences of operations. They contain only plain values, so they can be printed, shortened and repeated.
+"""Generates random sequences of operations, as plain values that can be printed, shrunk and replayed.
 
 Not generated, with the reason:
 

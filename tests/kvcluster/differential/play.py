@@ -5,7 +5,7 @@ Differences that are allowed, and how the results hide them:
     ids of cluster and members, terms, URLs    left out, because every server has its own
     revisions                                  relative to the beginning of the sequence
     remaining TTL of leases                    left out, because time passes
-    errors for invalid protobuf messages       only the text before the first colon: the rest is from the protobuf library
+    errors for invalid protobuf messages       only the message before the first colon: the rest is from the protobuf library
     order of leases, and of their keys         sorted, because etcd takes it from a map
     events before a watch is cancelled         a slow watcher may not have received the last of them (run.py)
     number of events per watch response        all events of a watch are joined

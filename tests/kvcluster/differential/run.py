@@ -1,4 +1,4 @@
-"""Runs random operations on a real etcd and on our server, and compares the results. Reports the shortest sequence that differs.
+"""Differential testing against a real etcd: runs random operations, and reports the shortest sequence that differs.
 
 python -m tests.kvcluster.differential.run --operations 200000 [--seed N] [--transport grpcio]
 """
@@ -30,7 +30,7 @@ MAX_TRIES = 200
 
 
 class Difference(AssertionError):
-    """The servers have returned different results. The text contains the operations and the results."""
+    """The servers have returned different results. The message contains the operations and the results."""
 
 
 class Comparison:

@@ -67,7 +67,7 @@ class Connection(asyncio.Protocol):
 
 
 async def connect(port: int) -> Connection:
-    """Connects to a server, and waits until it answers a read, so has a leader."""
+    """Connects to a server, and waits until it serves a read, so has a leader."""
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(WAIT_S):
         while True:

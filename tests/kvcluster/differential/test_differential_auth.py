@@ -1,4 +1,4 @@
-"""Random calls with authentication on a real etcd 3.5.1 and on our server: the same responses, error codes and texts.
+"""Random calls with authentication on a real etcd 3.5.1 and on our server: the same responses, error codes and messages.
 
 Not generated, because 3.5.1 allows them and later versions do not: nested transactions; transactions that put with a lease or
 prev_kv; permissions for empty or inverted ranges; calls without a token that are not about keys.
@@ -18,9 +18,9 @@ import pytest
 
 from kvcluster import pb
 from tests.kvcluster.differential.sides import Connection, connect, serving
-from tests.processes import find_program
+from tests.processes import find_binary
 
-pytestmark = pytest.mark.skipif(find_program("etcd") is None, reason="etcd is not installed")
+pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 
 USERS, ROLES = ("root", "u1", "u2", "u3"), ("root", "r1", "r2")
 KEYS = (b"a", b"b", b"c", b"c1", b"d")

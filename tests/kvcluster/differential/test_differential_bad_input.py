@@ -1,4 +1,4 @@
-"""Invalid requests to every RPC, on a real etcd 3.5.1 and on our server: the same error codes and texts."""
+"""Invalid requests to every RPC, on a real etcd 3.5.1 and on our server: the same error codes and messages."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import pytest
 
 from kvcluster import pb
 from tests.kvcluster.differential.sides import Connection, connect, serving
-from tests.processes import find_program
+from tests.processes import find_binary
 
-pytestmark = pytest.mark.skipif(find_program("etcd") is None, reason="etcd is not installed")
+pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 
 GARBAGE = (b"\xff", b"\x0a\xff", b"\x08")
 """An invalid tag, a length beyond the end, and a missing number."""
@@ -109,14 +109,16 @@ async def test_invalid_requests_get_the_errors_of_etcd(tmp_path: Path, transport
             outcomes = [await connection.call(f"/etcdserverpb.{name}", payload) for connection in connections]
             theirs, own = ((outcome.code, outcome.text) for outcome in outcomes)
             is_from_grpcio = "received message larger" in own[1].lower() or "Nothing" in name
-            if transport == "grpcio" and is_from_grpcio:  # grpcio has its own texts for requests that reach no service
+            if (
+                transport == "grpcio" and is_from_grpcio
+            ):  # grpcio has its own messages for requests that reach no service
                 own = (own[0], theirs[1])
             assert theirs == own, f"{name} {str(request)[:200]}"
             assert all([await is_working(connection) for connection in connections]), name
 
 
 async def test_undecodable_requests_get_the_errors_of_etcd(tmp_path: Path):
-    """The error texts are compared up to the first colon; the rest is from the protobuf library."""
+    """The error messages are compared up to the first colon; the rest is from the protobuf library."""
     async with serving("etcd", tmp_path) as etcd, serving("native", tmp_path) as ours:
         connections = await asyncio.gather(connect(etcd), connect(ours))
         for path in PATHS:

@@ -13,11 +13,11 @@ import pytest
 
 from tests.kvcluster.differential.run import LENGTH, Comparison
 from tests.kvcluster.differential.sides import connect, serving
-from tests.processes import find_program
+from tests.processes import find_binary
 
 FIRST_SEED = int(os.environ.get("DIFFERENTIAL_SEED", "1"))
 
-pytestmark = pytest.mark.skipif(find_program("etcd") is None, reason="etcd is not installed")
+pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 
 
 @pytest.mark.timeout(400)

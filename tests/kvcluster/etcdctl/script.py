@@ -7,7 +7,7 @@
     txn <<                         the lines up to >> are the standard input
     ...
     >>
-    [3] watch a --rev {rev+1}      a command that does not end by itself: only its first three lines are compared
+    [3] watch a --rev {rev+1}      a command that does not exit by itself: only its first three lines are compared
 
 Variables:
 
@@ -18,7 +18,7 @@ Variables:
 
 All scripts of a file run on the same two servers, a real etcd and ours, unless they have the option `fresh`. When a script
 starts, both stores are empty and have the same revision. Scripts with the option `old` also run with etcdctl 3.4. If an `xfail`
-script passes, the test fails, so that the mark gets removed.
+script passes, the test fails, so that the marker gets removed.
 
 The scripts contain no commands that etcdctl rejects without asking a server.
 
@@ -43,7 +43,7 @@ PROTOBUF = {
 
 
 class Step(NamedTuple):
-    """A command. lines: how many lines to compare if it does not end by itself, or None. capture: a variable for the first id."""
+    """A command. lines: how many to compare if it does not exit by itself, or None. capture: a variable for the first id."""
 
     command: str
     stdin: str = ""

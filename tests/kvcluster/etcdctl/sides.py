@@ -48,9 +48,9 @@ def serving(kind: str, members: int, directory: Path) -> Iterator[Side]:
                 "--name", f"m{number}", "--initial-cluster", cluster,
                 "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
                 "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
-                "--strict-reconfig-check=false",  # with it, etcd rejects changes of members for 5 s after the start
+                "--strict-reconfig-check=false",  # with it, etcd rejects membership changes for 5 s after the start
             ]  # fmt: skip
-            command = [*_program(kind, directory / f"{kind}-{number}"), *flags]
+            command = [*_member_command(kind, directory / f"{kind}-{number}"), *flags]
             log = stack.enter_context(logs[number].open("wb"))
             stack.enter_context(run_process(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL))
         addresses = [f"127.0.0.1:{port}" for port in (*clients, *peers)]
@@ -62,7 +62,7 @@ def _member_id(peer_port: int) -> int:
     return member_id([f"http://127.0.0.1:{peer_port}"], "etcd-cluster")
 
 
-def _program(kind: str, data: Path) -> list[str]:
+def _member_command(kind: str, data: Path) -> list[str]:
     """The beginning of the command that runs a member."""
     flags = ["--data-dir", str(data), "--unsafe-no-fsync", "--log-level", "error", "--bcrypt-cost", "4"]
     if kind == "ours":
@@ -73,7 +73,7 @@ def _program(kind: str, data: Path) -> list[str]:
 
 
 def wait_ready(binary: str, side: Side) -> None:
-    """Returns when every member has answered a linearizable read. Fails after WAIT_S."""
+    """Returns when every member has served a linearizable read. Fails after WAIT_S."""
     end = time.monotonic() + WAIT_S
     for url in side.urls:
         command = [binary, "--endpoints", url, "--dial-timeout", "10s", "--command-timeout", "10s", "get", "ready"]
@@ -125,7 +125,7 @@ class Player:
         return run.returncode, run.stdout, run.stderr
 
     def _first_lines(self, arguments: Sequence[str], stdin: bytes, count: int) -> list[str]:
-        """Runs a command that does not end by itself, and returns its first lines; empty ones if it ends early."""
+        """Runs a command that does not exit by itself, and returns its first lines; empty ones if it exits early."""
         process = subprocess.Popen(
             [self._binary, "--endpoints", self._side.urls[0], *arguments],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment(),

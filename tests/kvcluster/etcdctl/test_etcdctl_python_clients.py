@@ -1,7 +1,7 @@
 """Other Python clients for etcd: aetcd works with our server, and can be imported together with kvcluster.
 
 All etcd clients on PyPI register `rpc.proto` and `etcdserverpb.*` in protobuf's default pool, so two of them in one process
-conflict. kvcluster uses a pool of its own (kvcluster/pb). Each test runs its programs in new processes.
+conflict. kvcluster uses a pool of its own (kvcluster/pb). Each test runs its scripts in new processes.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import pytest
 
 from tests.waiting import WAIT_S
 
-AETCD_PROGRAM = """
+AETCD_SCRIPT = """
 import asyncio, sys
 import aetcd
 
@@ -98,7 +98,7 @@ assert descriptor_pool.Default().FindMessageTypeByName("etcdserverpb.PutRequest"
 
 
 def run(*scripts: str, arguments: tuple[str, ...] = ()) -> str:
-    """Runs the scripts as one program, and returns its output."""
+    """Runs the scripts in one process, and returns its output."""
     code = "\n".join(textwrap.dedent(script) for script in scripts)
     process = subprocess.run(
         [sys.executable, "-c", code, *arguments], capture_output=True, text=True, timeout=WAIT_S, check=False
@@ -109,7 +109,7 @@ def run(*scripts: str, arguments: tuple[str, ...] = ()) -> str:
 
 @pytest.mark.parametrize("members", [1, 3])
 def test_aetcd_works_with_our_server(processes, members):
-    assert run(AETCD_PROGRAM, arguments=(processes(members).client_urls[0],)) == "done\n"
+    assert run(AETCD_SCRIPT, arguments=(processes(members).client_urls[0],)) == "done\n"
 
 
 @pytest.mark.parametrize("other", [USE_AETCD, REGISTER_LIKE_ETCD3], ids=["aetcd", "like etcd3"])

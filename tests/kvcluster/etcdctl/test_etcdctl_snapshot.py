@@ -23,10 +23,10 @@ from kvcluster.errors import CorruptSnapshotError, PermissionDeniedError
 from kvcluster.server import Server, check_hash, restore_snapshot
 from tests.kvcluster.etcdctl.sides import serving
 from tests.ports import free_ports
-from tests.processes import find_bundled, find_program, run_process
+from tests.processes import find_binary, find_bundled, run_process
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.skipif(find_program("etcd") is None, reason="etcd is not installed")
+pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 ETCDCTL, ETCDUTL = find_bundled("etcdctl") or "", find_bundled("etcdutl") or ""
 
 
@@ -121,7 +121,7 @@ async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
     cluster = ["--name", "r", "--initial-cluster", f"r={peer_url}", "--initial-advertise-peer-urls", peer_url]
     await run(ETCDUTL, "snapshot", "restore", str(tmp_path / "backup.db"), *data, *cluster)
     urls = ["--listen-client-urls", client_url, "--advertise-client-urls", client_url, "--listen-peer-urls", peer_url]
-    command = [find_program("etcd") or "", *data, *cluster, *urls, "--unsafe-no-fsync"]
+    command = [find_binary("etcd") or "", *data, *cluster, *urls, "--unsafe-no-fsync"]
     with run_process(command, stderr=subprocess.DEVNULL):
         async with await connect(client_url, timeout_s=WAIT_S) as client:
             await check_keys(client, before, old)

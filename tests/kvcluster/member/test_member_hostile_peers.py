@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kvcluster import pb
 from kvcluster.errors import CorruptSnapshotError, LostDataError
-from kvcluster.member import LeaseAnswer, LeaseRequest, decode_peer_message, encode_peer_message, ops
+from kvcluster.member import LeaseRequest, LeaseResponse, decode_peer_message, encode_peer_message, ops
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
 from tests.kvcluster.member.network import Network, Results, put
 
@@ -33,7 +33,7 @@ SEATS = st.lists(
     max_size=4,
 )
 CHANGE = st.builds(
-    lambda base, seats, removed: bytes([ops.MEMBERSHIP]) + bytes(16) + json.dumps([base, seats, removed]).encode(),
+    lambda base, members, removed: bytes([ops.MEMBERSHIP]) + bytes(16) + json.dumps([base, members, removed]).encode(),
     st.integers(0, 2), SEATS, st.lists(st.integers(0, 4), max_size=2),
 )  # fmt: skip
 DATA = st.one_of(DATA, CHANGE)
@@ -65,7 +65,7 @@ MESSAGE = st.one_of(
         DATA, st.sampled_from(EntryType),
     ),
     st.builds(LeaseRequest, st.integers(1, 3), st.just(1), st.just(2), NUMBER, st.integers(-(2**63), 2**63 - 1)),
-    st.builds(LeaseAnswer, st.just(1), st.just(2), NUMBER, SMALL, SMALL),
+    st.builds(LeaseResponse, st.just(1), st.just(2), NUMBER, SMALL, SMALL),
 )  # fmt: skip
 
 

@@ -1,4 +1,4 @@
-"""Leases in a cluster: the leader revokes expired ones through the log, and answers renewals and questions for remaining time."""
+"""Leases in a cluster: the leader revokes expired ones through the log, and serves keep-alive and TTL requests."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.member import LeaseAnswer, LeaseRequest, ops
+from kvcluster.member import LeaseRequest, LeaseResponse, ops
 from kvcluster.raft import MessageType
 from tests.kvcluster.member.network import Network, Results, grant, put
 
 
-def call(network: Network, method: Callable[..., None], lease: int) -> LeaseAnswer:
-    """The answer to `renew` or `time_to_live` of `leader_requests`."""
+def call(network: Network, method: Callable[..., None], lease: int) -> LeaseResponse:
+    """The response to `renew` or `time_to_live` of `leader_requests`."""
     results = Results()
     method(lease, results)
     network.pump()
-    assert isinstance(results.only, LeaseAnswer)
+    assert isinstance(results.only, LeaseResponse)
     return results.only
 
 
@@ -73,7 +73,7 @@ def test_the_number_of_concurrent_revocations_is_limited() -> None:
     assert len(leader.lessor) == 0 and leader.pending_count == 0
 
 
-def test_a_rejected_revocation_is_repeated() -> None:
+def test_a_rejected_revocation_is_retried() -> None:
     network = Network(1, max_pending_requests=1)
     network.pump()
     for id in range(1, 31):
@@ -128,11 +128,11 @@ def test_unknown_leases_have_no_remaining_time(three: Network) -> None:
         assert (result.ttl_s, result.granted_ttl_s) == (-1, 0)
 
 
-def test_a_lost_lease_request_is_repeated(three: Network) -> None:
+def test_a_lost_lease_request_is_retried(three: Network) -> None:
     grant(three.follower(), 7, 50)
     three.pump()
     results = Results()
-    three.drop = lambda message: isinstance(message, LeaseRequest | LeaseAnswer)
+    three.drop = lambda message: isinstance(message, LeaseRequest | LeaseResponse)
     three.follower().leader_requests.renew(7, results)
     three.pump()
     assert not results
@@ -186,7 +186,7 @@ def test_a_new_leader_knows_all_acknowledged_leases(three: Network) -> None:
     assert [result.granted_ttl_s for result in results] == [50] * 4
 
 
-def test_a_leader_that_has_not_applied_a_grant_waits_with_its_answer(three: Network) -> None:
+def test_a_leader_that_has_not_applied_a_grant_delays_its_response(three: Network) -> None:
     """Followers may apply an entry first, while the leader's disk is slow."""
     leader, follower = three.settle(), three.follower()
     three.hosts[leader.id].is_syncing = True
@@ -207,7 +207,7 @@ def test_a_leader_that_has_not_applied_a_grant_waits_with_its_answer(three: Netw
     assert [response.keys for response in looked] == [(b"k",)] * 2
 
 
-def test_a_leader_that_has_not_applied_a_revocation_waits_with_its_answer(three: Network) -> None:
+def test_a_leader_that_has_not_applied_a_revocation_delays_its_response(three: Network) -> None:
     leader, follower = three.settle(), three.follower()
     grant(follower, 7, 50)
     three.pump()
@@ -283,7 +283,7 @@ def test_a_paused_leader_does_not_revoke_a_renewed_lease(three: Network) -> None
 @pytest.mark.parametrize("is_renewed", [False, True])
 @pytest.mark.parametrize("busy_ms", [0, 60, 250])
 @pytest.mark.parametrize("tick_ms", [100, 300])
-def test_a_lease_never_ends_before_its_ttl(tick_ms: int, busy_ms: int, is_renewed: bool) -> None:
+def test_a_lease_never_expires_before_its_ttl(tick_ms: int, busy_ms: int, is_renewed: bool) -> None:
     """Also if the lease begins between two ticks, or while the server is busy and some ticks are not counted yet."""
     for phase_ms in range(0, tick_ms, 10):
         network = Network(1, tick_ms=tick_ms, lease_check_ticks=1)
@@ -293,10 +293,10 @@ def test_a_lease_never_ends_before_its_ttl(tick_ms: int, busy_ms: int, is_renewe
         if is_renewed:
             network.tick(3)
             member.leader_requests.renew(7, results)
-        answered_ms = now_ms = phase_ms + busy_ms
+        responded_ms = now_ms = phase_ms + busy_ms
         due_ms = tick_ms
         while member.lessor.find(7) is not None:
             now_ms = max(due_ms, now_ms)
             due_ms = max(due_ms + tick_ms, now_ms)  # like the ticks of server/driver.py
             network.tick()
-        assert now_ms - answered_ms >= 2000, f"{phase_ms} ms after a tick"
+        assert now_ms - responded_ms >= 2000, f"{phase_ms} ms after a tick"

@@ -14,7 +14,7 @@ from kvcluster.member import log_compactor, ops
 from kvcluster.member.snapshot import StateDecoder, StateEncoder, encode_state
 from kvcluster.mvcc import Store
 from kvcluster.raft import MessageType, SnapshotUnavailable
-from kvcluster.watch import Hub
+from kvcluster.watch import WatchHub
 from tests.kvcluster.member.network import Network, put
 
 SMALL = {"catch_up_entries": 10, "snapshot_hold_ticks": 3}
@@ -224,7 +224,7 @@ def test_a_restart_frees_at_once_what_was_compacted_before() -> None:
 
 def _filled_state() -> State:
     store = Store()
-    state = State(store, Lessor(), Hub(store))
+    state = State(store, Lessor(), WatchHub(store))
     state.lessor.grant(7, 60)
     for number in range(500):
         store.put(b"k%d" % (number % 200), b"v" * number)
@@ -244,7 +244,7 @@ def test_changes_do_not_affect_a_state_that_is_being_encoded() -> None:
     encoder.close()
     assert b"".join(chunks) == expected and encoder.size_bytes <= len(expected) and len(chunks) > 20
     store = Store()
-    other = State(store, Lessor(), Hub(store))
+    other = State(store, Lessor(), WatchHub(store))
     decoder = StateDecoder(chunks)
     while decoder.step(7):
         pass

@@ -1,4 +1,4 @@
-"""A member's storage is replaced by an older copy. The member that notices it must stop, instead of answering with other data."""
+"""A member's storage is replaced by an older copy. The member that notices must stop instead of serving other data."""
 
 from __future__ import annotations
 

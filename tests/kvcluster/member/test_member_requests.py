@@ -140,7 +140,7 @@ def test_waiting_reads_fail_if_the_leader_changes() -> None:
     assert isinstance(read.only, LeaderChangedError)
 
 
-def test_a_lost_read_index_request_is_repeated(three: Network) -> None:
+def test_a_lost_read_index_request_is_retried(three: Network) -> None:
     follower, read = three.follower(), Results()
     three.drop = lambda message: True
     follower.read_barrier(read)
@@ -184,18 +184,18 @@ def test_all_requests_fail_when_the_member_stops_and_afterwards(three: Network) 
         follower.leader_requests.time_to_live(1, results[3])
         follower.when_compacted(results[4])
 
-    def texts() -> list[list[str]]:
+    def messages() -> list[list[str]]:
         return [[str(getattr(result, "error", result)) for result in each] for each in results]
 
     ask_all()
     follower.stop()
     stopped = str(StoppedError())
-    assert texts() == [[stopped]] * 5
+    assert messages() == [[stopped]] * 5
     follower.stop()
     follower.tick()
-    assert texts() == [[stopped]] * 5
+    assert messages() == [[stopped]] * 5
     ask_all()
-    assert texts() == [[stopped] * 2] * 5
+    assert messages() == [[stopped] * 2] * 5
     assert follower.pending_count == 0
 
 

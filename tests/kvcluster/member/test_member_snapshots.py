@@ -15,8 +15,8 @@ from kvcluster.errors import CorruptSnapshotError
 from kvcluster.lease import Lessor
 from kvcluster.member import (
     Backup,
-    LeaseAnswer,
     LeaseRequest,
+    LeaseResponse,
     MemberRecord,
     convert_backup,
     decode_peer_message,
@@ -26,7 +26,7 @@ from kvcluster.member import (
 from kvcluster.member.snapshot import encode_state, load_state
 from kvcluster.mvcc import Store
 from kvcluster.raft import Message, MessageType
-from kvcluster.watch import Hub, Subscription
+from kvcluster.watch import Subscription, WatchHub
 from tests.kvcluster.member.network import Network, Results, grant, put
 
 
@@ -139,7 +139,7 @@ def test_background_work_frees_compacted_versions(single: Network) -> None:
 
 def new_state() -> State:
     store = Store()
-    return State(store, Lessor(), Hub(store))
+    return State(store, Lessor(), WatchHub(store))
 
 
 def filled_state() -> State:
@@ -188,12 +188,12 @@ def test_a_damaged_state_is_rejected_and_changes_nothing(data: Any) -> None:
 uint64s = st.integers(0, 2**64 - 1)
 int64s = st.integers(-(2**63), 2**63 - 1)
 lease_requests = st.builds(LeaseRequest, st.sampled_from([1, 2]), uint64s, uint64s, uint64s, int64s)
-lease_answers = st.builds(
-    LeaseAnswer, uint64s, uint64s, uint64s, int64s, int64s, st.lists(st.binary(max_size=20), max_size=4).map(tuple)
+lease_responses = st.builds(
+    LeaseResponse, uint64s, uint64s, uint64s, int64s, int64s, st.lists(st.binary(max_size=20), max_size=4).map(tuple)
 )
 
 
-@given(lease_requests | lease_answers)
+@given(lease_requests | lease_responses)
 def test_a_decoded_lease_message_equals_the_encoded_one(message: Any) -> None:
     assert decode_peer_message(encode_peer_message(message)) == message
 
@@ -214,7 +214,7 @@ def test_random_bytes_are_rejected_or_give_a_valid_message(data: bytes) -> None:
     assert decode_peer_message(encode_peer_message(message)) == message
 
 
-@given(lease_requests | lease_answers, st.data())
+@given(lease_requests | lease_responses, st.data())
 def test_truncated_and_extended_messages_are_rejected(message: Any, data: Any) -> None:
     encoded = encode_peer_message(message)
     with pytest.raises(ValueError):
@@ -250,7 +250,7 @@ def test_a_backup_restores_everything_except_the_members(single: Network) -> Non
     assert [(lease.id, lease.ttl_s, list(lease.keys)) for lease in restored.lessor.leases()] == [
         (7, 60, [b"k0", b"k1", b"k2"])
     ]
-    assert (list(restored.membership.seats), restored.attributes) == ([5], {})
+    assert (list(restored.membership.members), restored.attributes) == ([5], {})
 
 
 def test_backup_with_an_impossible_lease_is_corrupt() -> None:

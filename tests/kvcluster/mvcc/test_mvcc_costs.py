@@ -8,7 +8,7 @@ import pytest
 
 from kvcluster.mvcc import KeyValue, Store, compaction, records
 from kvcluster.mvcc.history import BLOCK, LARGE_BATCH
-from kvcluster.mvcc.index import Index
+from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import as_list
 from tests.call_counter import calls_of
 
@@ -103,7 +103,7 @@ def test_a_revision_with_many_events_stores_only_records():
     assert events[0].kv._wire is None
 
 
-def _count_versions(index: Index, key: bytes) -> int:
+def _count_versions(index: KeyIndex, key: bytes) -> int:
     return len(as_list(index.versions_of(key))) if key in index.keys_from(key, 1) else 0
 
 
@@ -113,15 +113,15 @@ class CutCounter:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.cuts = 0
         self.freed = 0
-        cut = Index.cut
+        cut = KeyIndex.cut
 
-        def counting(index: Index, key: bytes, revision: int) -> None:
+        def counting(index: KeyIndex, key: bytes, revision: int) -> None:
             before = _count_versions(index, key)
             cut(index, key, revision)
             self.cuts += 1
             self.freed += before - _count_versions(index, key)
 
-        monkeypatch.setattr(Index, "cut", counting)
+        monkeypatch.setattr(KeyIndex, "cut", counting)
 
     def count(self, action: Callable[[], object]) -> tuple[int, int]:
         """Runs the action and returns its (cuts, freed versions)."""

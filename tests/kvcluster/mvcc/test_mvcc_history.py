@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from kvcluster.mvcc import Batch, Store, history
-from kvcluster.mvcc.history import BLOCK, History
+from kvcluster.mvcc.history import BLOCK, EventHistory
 
 
 def _batches(first: int, last: int) -> Iterator[Batch]:
@@ -22,7 +22,7 @@ def _batches(first: int, last: int) -> Iterator[Batch]:
 @pytest.mark.parametrize("block", [1, 2, 7, 1000])
 def test_dropping_old_revisions_keeps_the_others(monkeypatch: pytest.MonkeyPatch, block: int):
     monkeypatch.setattr(history, "BLOCK", block)
-    changes = History(first=5)
+    changes = EventHistory(first=5)
     for batch in _batches(5, 60):
         changes.append(batch)
     for first in (5, 6, 20, 20, 41, 59, 60):

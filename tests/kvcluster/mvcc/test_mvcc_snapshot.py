@@ -75,7 +75,7 @@ def test_a_truncated_snapshot_is_rejected(length: int):
 def test_an_unknown_format_version_is_reported():
     snapshot = bytearray(_store().snapshot())
     snapshot[4] = 9
-    with pytest.raises(CorruptSnapshotError, match="version 9; this program reads version 1"):
+    with pytest.raises(CorruptSnapshotError, match="version 9; this release reads version 1"):
         Store.restore(bytes(snapshot))
 
 

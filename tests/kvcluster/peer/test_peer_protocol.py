@@ -7,14 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.peer.protocol import (
-    ANSWER_BYTES,
     HELLO_BYTES,
     LENGTH,
+    RESPONSE_BYTES,
     Hello,
     KnownIncarnations,
     decode_addresses,
-    decode_answer,
     decode_hello,
+    decode_response,
     encode_addresses,
     encode_hello,
     encode_rejection,
@@ -33,18 +33,18 @@ def test_hello_is_decoded_as_encoded(cluster_id: int, sender: int, to: int, inca
 
 
 def test_welcome_and_rejection_are_decoded_as_encoded():
-    welcome = decode_answer(encode_welcome(7))
+    welcome = decode_response(encode_welcome(7))
     assert (welcome.is_welcome, welcome.incarnation, welcome.text_bytes) == (True, 7, 0)
     rejection = encode_rejection(7, "nein, größer")
-    response = decode_answer(rejection[:ANSWER_BYTES])
+    response = decode_response(rejection[:RESPONSE_BYTES])
     assert not response.is_welcome
-    assert rejection[ANSWER_BYTES:].decode() == "nein, größer"
-    assert response.text_bytes == len(rejection) - ANSWER_BYTES
+    assert rejection[RESPONSE_BYTES:].decode() == "nein, größer"
+    assert response.text_bytes == len(rejection) - RESPONSE_BYTES
 
 
-def test_the_text_of_a_rejection_has_a_size_limit():
+def test_the_reason_of_a_rejection_has_a_size_limit():
     rejection = encode_rejection(7, "x" * 100_000)
-    assert decode_answer(rejection[:ANSWER_BYTES]).text_bytes == len(rejection) - ANSWER_BYTES == 65_535
+    assert decode_response(rejection[:RESPONSE_BYTES]).text_bytes == len(rejection) - RESPONSE_BYTES == 65_535
 
 
 @given(st.binary(min_size=HELLO_BYTES, max_size=HELLO_BYTES))
@@ -52,14 +52,14 @@ def test_random_bytes_are_rejected(data: bytes):
     with pytest.raises(ValueError, match="not a member"):
         decode_hello(data)
     with pytest.raises(ValueError, match="not a member"):
-        decode_answer(data[:ANSWER_BYTES])
+        decode_response(data[:RESPONSE_BYTES])
 
 
 def test_a_member_is_met_only_with_valid_addresses():
     addresses = (("10.0.0.1", 2380), ("::1", 2381))
     assert decode_addresses(encode_addresses(addresses)[LENGTH.size :]) == addresses
     for data in (b"", b"\xff", b"7", b"[]", b'[["h"]]', b'[["h", 0]]', b'[["h", 65536]]', b"[7]", b"[" * 100_000):
-        with pytest.raises(ValueError):  # noqa: PT011 - the texts are those of several modules
+        with pytest.raises(ValueError):  # noqa: PT011 - the messages are those of several modules
             decode_addresses(data)
 
 

@@ -1,4 +1,4 @@
-"""The transport between members over TCP: delivery, reconnecting, limits, rejected members, other programs, the peer secret."""
+"""The TCP peer transport: delivery, reconnects, limits, rejected members, foreign processes, the peer secret."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from kvcluster.errors import ConfigError
 from kvcluster.member import LeaseRequest, encode_peer_message
 from kvcluster.peer import PeerLimits, PeerRejectedError, PeerSecret, TcpPeerTransport, ask_membership, read_secret, tcp
 from kvcluster.peer.protocol import (
-    ANSWER_BYTES,
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
     LENGTH,
+    RESPONSE_BYTES,
     VERSIONS,
     Hello,
     Versions,
@@ -28,12 +28,12 @@ from kvcluster.peer.protocol import (
     encode_welcome,
 )
 from kvcluster.raft import Entry, EntryType, Message, MessageType
-from kvcluster.timing.histogram import Durations
+from kvcluster.timing.histogram import Histogram
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 CLUSTER = 0xC1
-WELCOME_BYTES = ANSWER_BYTES + len(encode_versions(VERSIONS))
+WELCOME_BYTES = RESPONSE_BYTES + len(encode_versions(VERSIONS))
 
 
 class Member:
@@ -88,7 +88,7 @@ class Net:
         return member
 
     async def dial(self, id: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Connects to a member like any other program."""
+        """Connects to a member like any other client."""
         return await asyncio.open_connection(*self.addresses[id])
 
 
@@ -128,7 +128,7 @@ async def test_messages_arrive_in_order(net: Net):
 async def test_round_trips_are_measured(net: Net, monkeypatch: pytest.MonkeyPatch):
     times: asyncio.Queue[float] = asyncio.Queue()
     monkeypatch.setattr(tcp, "PING_S", 0.001)
-    monkeypatch.setattr(Durations, "add", lambda durations, taken_s: times.put_nowait(taken_s))
+    monkeypatch.setattr(Histogram, "add", lambda durations, taken_s: times.put_nowait(taken_s))
     one, two = await net.start(1), await net.start(2)
     assert min([await times.get() for _ in range(5)]) > 0
     await exchange(one, two, append(1, 2))
@@ -300,15 +300,15 @@ async def test_a_handshake_with_wrong_ids_is_rejected(net: Net, hello: Hello, te
     await net.start(1)
     reader, writer = await net.dial(1)
     writer.write(encode_hello(hello))
-    answer = await reader.read()
-    assert answer[ANSWER_BYTES:].decode() == text
+    response = await reader.read()
+    assert response[RESPONSE_BYTES:].decode() == text
     writer.close()
 
 
 @pytest.mark.parametrize(
     "data",
     [
-        b"GET / HTTP/1.1\r\nHost: somebody\r\nAccept: */*\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost: example.\r\nAccept: */*\r\n\r\n",
         encode_hello(Hello(CLUSTER, 2, 1, 5)) + LENGTH.pack(2**32 - 1) + b"x",
         encode_hello(Hello(CLUSTER, 2, 1, 5)) + LENGTH.pack(5) + b"\x00noise",
         encode_hello(Hello(CLUSTER, 2, 1, 5)) + LENGTH.pack(1) + b"\x07",
@@ -346,7 +346,7 @@ async def test_a_message_with_the_id_of_another_sender_is_rejected(net: Net):
 
 async def test_unauthenticated_connections_cannot_lock_members_out(net: Net):
     one = await net.start(1, secret=SECRET)
-    silent = [await net.dial(1) for _ in range(tcp.MAX_STRANGERS + 1)]
+    silent = [await net.dial(1) for _ in range(tcp.MAX_UNAUTHENTICATED + 1)]
     assert await silent[0][0].read() == b"", "the oldest connection was not closed"
     two = await net.start(2, secret=SECRET)
     await exchange(two, one, append(2, 1))
@@ -363,23 +363,23 @@ async def test_a_connection_without_a_complete_handshake_is_closed(net: Net):
     writer.close()
 
 
-async def test_another_program_on_a_members_port_does_not_stop_the_others(net: Net):
-    """Another program may have taken the port. The link tries again, and the member continues."""
-    answered = asyncio.Event()
+async def test_another_process_on_a_members_port_does_not_stop_the_others(net: Net):
+    """Another process may have taken the port. The link tries again, and the member continues."""
+    responded = asyncio.Event()
 
-    def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")
         writer.close()
-        answered.set()
+        responded.set()
 
-    other_program = await asyncio.start_server(answer, sock=net.sockets.pop(2))
+    other_process = await asyncio.start_server(respond, sock=net.sockets.pop(2))
     one = await net.start(1)
     for _ in range(2):
-        answered.clear()
-        await answered.wait()
+        responded.clear()
+        await responded.wait()
     assert await one.unreachable.get() == 2
     assert not one.rejection.done()
-    other_program.close()
+    other_process.close()
 
 
 async def test_messages_to_a_member_that_does_not_read_are_dropped(net: Net):
@@ -498,26 +498,26 @@ async def test_a_member_with_another_secret_fails_and_the_others_continue():
 
 
 @pytest.mark.parametrize(
-    "answer", [tcp.encode_rejection(7, "go away"), tcp.encode_welcome(7), tcp.encode_challenge(bytes(32))]
+    "response", [tcp.encode_rejection(7, "go away"), tcp.encode_welcome(7), tcp.encode_challenge(bytes(32))]
 )
-async def test_another_program_on_a_stopped_members_port_learns_nothing(net: Net, answer: bytes):
-    """A member never sends messages to a program that cannot prove that it knows the secret, and does not stop because of it."""
+async def test_another_process_on_a_stopped_members_port_learns_nothing(net: Net, response: bytes):
+    """A member never sends messages to a process that cannot prove that it knows the secret, and does not stop because of it."""
     one, two = await net.start(1, secret=SECRET), await net.start(2, secret=SECRET)
     await exchange(one, two, append(1, 2))
     await two.transport.stop()
     received: asyncio.Queue[bytes] = asyncio.Queue()
 
     async def pretend(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(answer + tcp.encode_welcome(7) + bytes(32))
+        writer.write(response + tcp.encode_welcome(7) + bytes(32))
         received.put_nowait(await reader.read())
         writer.close()
 
-    other_program = await asyncio.start_server(pretend, sock=socket.create_server(net.addresses[2]))
+    other_process = await asyncio.start_server(pretend, sock=socket.create_server(net.addresses[2]))
     for _ in range(2):
         one.transport.send([append(1, 2, size=1000)])
         assert len(await received.get()) <= HELLO_BYTES + 64
     assert not one.rejection.done()
-    other_program.close()
+    other_process.close()
 
 
 @pytest.mark.parametrize("first", [encode_hello(Hello(CLUSTER, 2, 1, 100)), encode_join()])
@@ -526,8 +526,8 @@ async def test_a_connection_without_a_proof_can_neither_read_nor_send(net: Net, 
     reader, writer = await net.dial(1)
     message = tcp.encode_peer_message(append(2, 1))
     writer.write(first + bytes(64) + LENGTH.pack(len(message)) + message)
-    answer = await reader.read()
-    assert answer.count(b"the secrets differ") == 1 and b"the members" not in answer
+    response = await reader.read()
+    assert response.count(b"the secrets differ") == 1 and b"the members" not in response
     assert one.inbox.empty()
     writer.close()
 
@@ -538,7 +538,7 @@ async def test_a_proof_is_valid_for_one_connection_only(net: Net):
     hello, nonce = encode_hello(Hello(CLUSTER, 2, 1, 100)), bytes(32)
     reader, writer = await net.dial(1)
     writer.write(hello)
-    challenge = (await reader.readexactly(ANSWER_BYTES + 32))[ANSWER_BYTES:]
+    challenge = (await reader.readexactly(RESPONSE_BYTES + 32))[RESPONSE_BYTES:]
     proof = nonce + SECRET.prove(b"dialer  ", hello, challenge, nonce)
     writer.write(proof)
     assert await reader.readexactly(WELCOME_BYTES) == encode_welcome(

@@ -85,7 +85,7 @@ def test_a_response_frees_all_earlier_messages_in_flight():
     assert len(window) == 0
 
 
-def test_a_majority_confirms_a_read_round_and_all_earlier_ones():
+def test_a_quorum_confirms_a_read_round_and_all_earlier_ones():
     reads = ReadOnly()
     reads.begin_round(5, asker=1, context=b"a")
     first = reads.round_context()

@@ -1,4 +1,4 @@
-"""Majorities: examples in scripts, and random groups compared with a simple implementation that tries every set of voters."""
+"""Quorums: examples in scripts, and random groups compared with a simple implementation that tries every set of voters."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvcluster.raft.quorum import VoteResult, committed_index, majority, vote_result
+from kvcluster.raft.quorum import VoteResult, committed_index, quorum_size, vote_result
 
 TESTDATA = Path(__file__).parent / "testdata" / "quorum"
 
@@ -35,9 +35,11 @@ ids = st.lists(st.integers(1, 9), unique=True, max_size=7)
 
 
 @given(ids, st.dictionaries(st.integers(1, 9), st.integers(0, 20)))
-def test_the_committed_index_is_the_highest_that_a_majority_has_reached(voters, acknowledged):
+def test_the_committed_index_is_the_highest_that_a_quorum_has_reached(voters, acknowledged):
     reached = [
-        min(acknowledged.get(id, 0) for id in group) for group in combinations(voters, majority(len(voters))) if group
+        min(acknowledged.get(id, 0) for id in group)
+        for group in combinations(voters, quorum_size(len(voters)))
+        if group
     ]
     assert committed_index(voters, acknowledged) == max(reached, default=0)
 
@@ -46,7 +48,7 @@ def test_the_committed_index_is_the_highest_that_a_majority_has_reached(voters, 
 def test_a_vote_is_decided_when_missing_votes_cannot_change_it(voters, votes):
     missing = [id for id in voters if id not in votes]
     outcomes = [
-        sum(votes.get(id, id in yes) for id in voters) >= majority(len(voters))
+        sum(votes.get(id, id in yes) for id in voters) >= quorum_size(len(voters))
         for count in range(len(missing) + 1)
         for yes in combinations(missing, count)
     ]

@@ -6,21 +6,21 @@ import pytest
 
 from kvcluster.raft import Entry, MemoryStorage
 from kvcluster.sim import (
-    Change,
     ChangeHistory,
     ElectionSafety,
+    EventSequence,
+    KeyChange,
     Kind,
     Linearizability,
     LogMatching,
-    MemberStory,
     Operation,
     StateEquality,
     Violation,
 )
 
 
-def put(key: bytes, value: bytes | None) -> tuple[Change, ...]:
-    return (Change(key, value, 2, 1, 0),)
+def put(key: bytes, value: bytes | None) -> tuple[KeyChange, ...]:
+    return (KeyChange(key, value, 2, 1, 0),)
 
 
 def build_history() -> ChangeHistory:
@@ -44,7 +44,7 @@ def build_operation(kind: Kind, revision: int, *, floor: int = 1, key: bytes = b
 def check(operation: Operation) -> None:
     """Checks one operation against the history of `build_history`. Raises Violation."""
     checker = Linearizability(build_history())
-    checker.see_answer(operation)
+    checker.see_response(operation)
     checker.finish()
     assert checker.checked == 1
 
@@ -80,7 +80,7 @@ def test_correct_responses_are_accepted(operation):
         (build_operation(Kind.DELETE, 3, succeeded=True), "lost"),
         (build_operation(Kind.DELETE, 3), "but the key was there"),
         (build_operation(Kind.SWAP, 3, expected=0, value=b"b", succeeded=True), "swapped at"),
-        (build_operation(Kind.SWAP, 3, expected=3), "refused to swap"),
+        (build_operation(Kind.SWAP, 3, expected=3), "the swap failed"),
         (build_operation(Kind.READ, 3, floor=4, mod_revision=3, found=b"b"), "stale"),
         (build_operation(Kind.READ, 3, mod_revision=2, found=b"a"), "read 2"),
         (build_operation(Kind.READ, 4, mod_revision=3, found=b"b"), "read 3"),
@@ -97,13 +97,13 @@ def test_wrong_responses_are_violations(operation, text):
 def test_a_response_is_checked_once_the_history_contains_its_revision():
     history = build_history()
     checker = Linearizability(history)
-    checker.see_answer(build_operation(Kind.PUT, 6, value=b"d"))
+    checker.see_response(build_operation(Kind.PUT, 6, value=b"d"))
     checker.check()
     assert checker.checked == 0
     history.record("member 1", 6, put(b"r0", b"d"))
     checker.finish()
     assert checker.checked == 1
-    assert checker.newest_answered == 6
+    assert checker.newest_acknowledged == 6
 
 
 def test_all_members_must_report_the_same_history_without_gaps():
@@ -119,11 +119,11 @@ def test_all_members_must_report_the_same_history_without_gaps():
 
 @pytest.mark.parametrize("revision", [3, 2, 6])
 def test_a_watcher_must_get_every_revision_once_and_in_order(revision):
-    story = MemberStory(build_history(), "member 2")
-    story.begin(1)
-    story.add({2: put(b"r0", b"a"), 3: put(b"r0", b"b")})
+    sequence = EventSequence(build_history(), "member 2")
+    sequence.begin(1)
+    sequence.add({2: put(b"r0", b"a"), 3: put(b"r0", b"b")})
     with pytest.raises(Violation, match="expected 4"):
-        story.add({revision: put(b"r0", b"z")})
+        sequence.add({revision: put(b"r0", b"z")})
 
 
 def test_two_leaders_in_one_term_are_a_violation():

@@ -10,8 +10,8 @@ import pytest
 from kvcluster.raft import Entry, Message, MessageType
 from kvcluster.sim import (
     FAULTS,
+    FaultInjector,
     FaultOptions,
-    Faults,
     Network,
     NetworkOptions,
     Simulation,
@@ -125,7 +125,7 @@ def test_every_fault_has_an_effect_that_depends_only_on_the_seed(name: str, undi
 
 def test_faults_are_repaired_within_the_maximum_time():
     simulation = start_cluster()
-    faults = Faults(Random("faults"), FaultOptions(rate=0.3, max_steps=10))
+    faults = FaultInjector(Random("faults"), FaultOptions(rate=0.3, max_steps=10))
     broken_since = None
     for now in range(500):
         fault = faults.step(now, simulation)
@@ -139,7 +139,7 @@ def test_faults_are_repaired_within_the_maximum_time():
 
 
 def test_only_selected_faults_happen():
-    faults = Faults(Random("faults"), FaultOptions(rate=1.0, max_steps=5, names=("pause",)))
+    faults = FaultInjector(Random("faults"), FaultOptions(rate=1.0, max_steps=5, names=("pause",)))
     simulation = start_cluster()
     descriptions = [faults.step(now, simulation) for now in range(50)]
     assert {str(text).split()[0] for text in descriptions} == {"pause", "repair"}

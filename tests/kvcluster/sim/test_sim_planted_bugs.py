@@ -13,19 +13,19 @@ from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
 from kvcluster.sim import RESTARTS, Simulation, draw_options
 from kvcluster.wal import DiskStorage
-from kvcluster.watch import Hub
+from kvcluster.watch import WatchHub
 
 MAX_SEEDS = 200
 
 
 def read_without_asking_a_quorum(patch: pytest.MonkeyPatch) -> None:
-    """A leader that was replaced still answers reads, with old data (etcd#20418)."""
+    """A leader that was replaced still serves reads, with old data (etcd#20418)."""
 
-    def answer_at_once(raft, asker, context, *_):
-        reads._answer(raft, asker, raft.log.committed, context)
+    def respond_at_once(raft, asker, context, *_):
+        reads._respond(raft, asker, raft.log.committed, context)
 
-    patch.setattr(reads, "begin_read", answer_at_once)
-    patch.setattr(rawnode, "begin_read", answer_at_once)
+    patch.setattr(reads, "begin_read", respond_at_once)
+    patch.setattr(rawnode, "begin_read", respond_at_once)
 
 
 def forget_votes(patch: pytest.MonkeyPatch) -> None:
@@ -70,7 +70,7 @@ def acknowledge_before_sync(patch: pytest.MonkeyPatch) -> None:
 
 
 def tell_only_leaders_about_new_members(patch: pytest.MonkeyPatch) -> None:
-    """After a change of members, the next leader still counts quorums of the original members."""
+    """After a membership change, the next leader still counts quorums of the original members."""
     apply = confchange.apply_conf_state
 
     def apply_as_leader(raft, conf_state):
@@ -82,18 +82,18 @@ def tell_only_leaders_about_new_members(patch: pytest.MonkeyPatch) -> None:
 
 def skip_events_of_slow_watchers(patch: pytest.MonkeyPatch) -> None:
     """A watcher that was full continues after the events that it could not accept (etcd#17529)."""
-    fall_behind = Hub._fall_behind
-    patch.setattr(Hub, "_fall_behind", lambda self, full, revision: fall_behind(self, full, self.revision + 1))
+    fall_behind = WatchHub._fall_behind
+    patch.setattr(WatchHub, "_fall_behind", lambda self, full, revision: fall_behind(self, full, self.revision + 1))
 
 
 def send_old_events_to_watchers_of_future_revisions(patch: pytest.MonkeyPatch) -> None:
     """A watch that resumes at a member that is behind receives events again (etcd#15271, etcd#20221)."""
-    subscribe = Hub.subscribe
+    subscribe = WatchHub.subscribe
 
     def begin_now(self, key, range_end=b"", start_revision=0, **options):
         return subscribe(self, key, range_end, min(start_revision, self.revision + 1), **options)
 
-    patch.setattr(Hub, "subscribe", begin_now)
+    patch.setattr(WatchHub, "subscribe", begin_now)
 
 
 def lose_deletes_in_compactions(patch: pytest.MonkeyPatch) -> None:
@@ -114,7 +114,7 @@ def forget_leases_in_snapshots(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Lessor, "restore", lambda *_: None)
 
 
-def answer_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) -> None:
+def respond_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) -> None:
     """A leader whose disk is slow reports a lease as ended that a follower has granted."""
     patch.setattr(LeaderRequests, "take", lambda self, request: self._reply(request, None))
 
@@ -132,7 +132,7 @@ BUGS = {
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
     lose_deletes_in_compactions: (40, "revision .* expected"),
     forget_leases_in_snapshots: (0, "applied index|but was"),
-    answer_for_others_without_what_they_have_seen: (27, "alive is reported as ended"),
+    respond_for_others_without_what_they_have_seen: (27, "alive is reported as ended"),
 }
 
 

@@ -15,7 +15,15 @@ import pytest
 
 from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord
 from kvcluster.raft import Config, MemoryStorage, Message, MessageType
-from kvcluster.sim import RESTARTS, FaultOptions, Report, Simulation, SimulationOptions, Violation, draw_options
+from kvcluster.sim import (
+    RESTARTS,
+    FaultOptions,
+    Simulation,
+    SimulationOptions,
+    SimulationReport,
+    Violation,
+    draw_options,
+)
 from kvcluster.sim.__main__ import main
 
 SEEDS, SLOW_SEEDS = 150, 600
@@ -23,7 +31,7 @@ SEEDS, SLOW_SEEDS = 150, 600
 STEPS = 600
 
 
-def run(seed: int, *, steps: int = STEPS, members: int = 3) -> Report:
+def run(seed: int, *, steps: int = STEPS, members: int = 3) -> SimulationReport:
     return Simulation(seed, draw_options(seed, steps=steps, members=members)).run()
 
 
@@ -84,7 +92,7 @@ def test_the_command_prints_one_line_per_seed(capsys):
 
 
 def test_the_command_prints_how_to_repeat_a_violation(capsys, monkeypatch):
-    def run(self) -> Report:
+    def run(self) -> SimulationReport:
         raise Violation("wrong data")
 
     monkeypatch.setattr(Simulation, "run", run)
@@ -150,7 +158,7 @@ def test_bug_lease_requests_with_the_same_number_after_a_restart():
     numbers = []
     for incarnation in (1, 2):
         member = build_follower(incarnation)
-        member.leader_requests.renew(7, lambda answer: None)
+        member.leader_requests.renew(7, lambda response: None)
         numbers.append(next(m.number for m in member.ready().messages if isinstance(m, LeaseRequest)))
     assert numbers[0] != numbers[1]
 

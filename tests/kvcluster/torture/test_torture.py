@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.sim import Change, ChangeHistory, Violation
+from kvcluster.sim import ChangeHistory, KeyChange, Violation
 from kvcluster.torture import torture
 from kvcluster.torture.leases import check_lease
 from kvcluster.torture.load import Observer
@@ -31,7 +31,7 @@ def test_a_lease_that_ends_early_is_a_violation():
 
 async def test_a_watch_with_events_of_another_history_is_a_violation():
     history = ChangeHistory()
-    history.record("m2", 2, (Change(b"k", b"other", 2, 1, 0),))
+    history.record("m2", 2, (KeyChange(b"k", b"other", 2, 1, 0),))
     async with asyncio.timeout(WAIT_S), AsyncCluster(members=1) as cluster:
         await cluster.client().put(b"k", b"v")
         with pytest.raises(Violation, match="revision 2 is .*b'v'.* at m1, but was .*b'other'"):

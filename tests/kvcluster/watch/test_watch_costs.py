@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvcluster.mvcc import Store
-from kvcluster.watch import Hub, Subscription
+from kvcluster.watch import Subscription, WatchHub
 from tests.call_counter import calls_of
 
 
@@ -25,7 +25,7 @@ class CountingReceiver:
 def _publish_cost(watchers: int, ranges: list[tuple[bytes, bytes]]) -> tuple[int, int]:
     """Returns the number of calls and of encodings for publishing one put to `watchers` watchers, spread over `ranges`."""
     store = Store()
-    hub = Hub(store)
+    hub = WatchHub(store)
     receivers = [CountingReceiver() for _ in range(watchers)]
     for number, receiver in enumerate(receivers):
         hub.subscribe(*ranges[number % len(ranges)], receiver=receiver, prev_kv=number % 2 == 0)
@@ -54,7 +54,7 @@ def test_watchers_of_different_ranges_cost_at_most_two_calls_each():
 
 def test_watchers_of_other_keys_cost_nothing():
     store = Store()
-    hub = Hub(store)
+    hub = WatchHub(store)
     for number in range(500):
         hub.subscribe(b"k%04d" % number, receiver=CountingReceiver())
         hub.subscribe(b"p%04d/" % number, b"p%04d0" % number, receiver=CountingReceiver())
@@ -65,7 +65,7 @@ def test_watchers_of_other_keys_cost_nothing():
 def test_an_event_is_encoded_once_for_watchers_with_different_options():
     """Sixty watchers want the event with prev_kv, without deletes, or as it is."""
     store = Store()
-    hub = Hub(store)
+    hub = WatchHub(store)
     for number in range(60):
         options = {"prev_kv": number % 3 == 0, "no_delete": number % 3 == 1}
         hub.subscribe(b"a", receiver=CountingReceiver(), **options)
@@ -80,7 +80,7 @@ def test_an_event_is_encoded_once_for_watchers_with_different_options():
 
 def test_late_watchers_share_one_pass_through_the_history():
     store = Store()
-    hub = Hub(store)
+    hub = WatchHub(store)
     for revision in range(2, 202):
         hub.publish(revision, [store.put(b"a/%d" % (revision % 7), b"")])
     for _ in range(300):

@@ -7,7 +7,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
 from kvcluster.mvcc import Event, Store
-from kvcluster.watch import Hub, State, Subscription, WatchLimits
+from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
 
 
 class WatchedStore:
@@ -15,7 +15,7 @@ class WatchedStore:
 
     def __init__(self, **limits: int) -> None:
         self.store = Store()
-        self.hub = Hub(self.store, limits=WatchLimits(**limits))
+        self.hub = WatchHub(self.store, limits=CatchUpLimits(**limits))
 
     def commit(self, key: bytes, value: bytes = b"") -> None:
         """Puts a key without flushing the hub, as one of several puts in the same turn of the event loop."""
@@ -39,31 +39,33 @@ class WatchedStore:
         self.hub.flush()
         self.hub.check_invariants()
 
-    def watch(self, key: bytes, range_end: bytes = b"", start: int = 0, room: int = 10**9, **options: bool) -> Watcher:
-        watcher = Watcher(room)
+    def watch(
+        self, key: bytes, range_end: bytes = b"", start: int = 0, capacity: int = 10**9, **options: bool
+    ) -> Watcher:
+        watcher = Watcher(capacity)
         watcher.subscription = self.hub.subscribe(key, range_end, start, receiver=watcher, **options)
         return watcher
 
 
 class Watcher:
-    """A receiver that accepts `room` deliveries, and then is full.
+    """A receiver that accepts `capacity` deliveries, and then is full.
 
     deliveries: (revision, events as text). raw: the encoded events. compact_revision: set if the watch has ended by a compaction.
     """
 
     subscription: Subscription
 
-    def __init__(self, room: int) -> None:
-        self.room = room
+    def __init__(self, capacity: int) -> None:
+        self.capacity = capacity
         self.deliveries: list[tuple[int, list[bytes]]] = []
         self.raw: list[bytes] = []
         self.compact_revision: int | None = None
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         assert subscription is self.subscription and self.compact_revision is None
-        if not self.room:
+        if not self.capacity:
             return False
-        self.room -= 1
+        self.capacity -= 1
         self.raw.append(events)
         parsed = pb.WatchResponse.FromString(events).events
         assert len(parsed) == count > 0
@@ -194,7 +196,7 @@ def test_a_cancelled_watcher_gets_no_events():
     for watcher in [*watchers, late]:
         db.hub.cancel(watcher.subscription)
         db.hub.cancel(watcher.subscription)
-        assert watcher.subscription.state is State.GONE
+        assert watcher.subscription.state is WatcherState.GONE
         db.hub.check_invariants()
     before = [len(watcher.deliveries) for watcher in watchers]
     db.put(b"a")
@@ -223,7 +225,7 @@ def test_a_watcher_from_revision_1_gets_all_events():
     """At revision 1 the store is empty; the first write has revision 2."""
     db = WatchedStore()
     early = db.watch(b"a", start=1)
-    assert early.subscription.state is State.SYNCED
+    assert early.subscription.state is WatcherState.SYNCED
     db.put(b"a")
     late = db.watch(b"a", start=1)
     db.hub.catch_up()
@@ -233,7 +235,7 @@ def test_a_watcher_from_revision_1_gets_all_events():
 def test_a_watcher_from_a_future_revision_gets_no_earlier_events():
     db = WatchedStore()
     watcher, next_one = db.watch(b"a", start=4), db.watch(b"a", start=2)
-    assert watcher.subscription.state is State.FUTURE and next_one.subscription.state is State.SYNCED
+    assert watcher.subscription.state is WatcherState.FUTURE and next_one.subscription.state is WatcherState.SYNCED
     assert not db.hub.is_synced(next_one.subscription), "progress would be reported before the start revision"
     for number in range(2, 6):
         db.put(b"a", b"%d" % number)
@@ -299,14 +301,14 @@ def test_watchers_at_different_revisions_take_turns():
 
 def test_a_full_watcher_gets_the_rest_later_without_delaying_others():
     db = WatchedStore()
-    slow, fast = db.watch(b"a", room=1), db.watch(b"a")
+    slow, fast = db.watch(b"a", capacity=1), db.watch(b"a")
     for number in range(4):
         db.put(b"a", b"%d" % number)
         db.hub.check_invariants()
     assert len(slow.deliveries) == 1 and len(fast.deliveries) == 4
     assert not db.hub.is_synced(slow.subscription)
     assert db.hub.catch_up() is False, "the hub tries to serve a watcher that is full"
-    slow.room = 1
+    slow.capacity = 1
     db.hub.resume(slow.subscription)
     assert db.hub.catch_up() is False
     assert slow.deliveries[1] == (5, [b"a=1@3", b"a=2@4", b"a=3@5"])
@@ -317,13 +319,13 @@ def test_a_watcher_may_be_full_while_it_catches_up():
     db = WatchedStore(max_batch_revisions=1)
     for number in range(3):
         db.put(b"a", b"%d" % number)
-    watcher = db.watch(b"a", start=2, room=1)
+    watcher = db.watch(b"a", start=2, capacity=1)
     assert db.hub.catch_up()
     assert not db.hub.catch_up()
     db.hub.resume(watcher.subscription)
     db.hub.resume(watcher.subscription)
     assert not db.hub.catch_up(), "the hub tries to serve a watcher that is still full"
-    watcher.room = 10
+    watcher.capacity = 10
     db.hub.resume(watcher.subscription)
     while db.hub.catch_up():
         pass
@@ -351,7 +353,7 @@ def test_a_start_below_the_compacted_revision_ends_in_the_next_round():
     assert below.compact_revision is None
     db.hub.catch_up()
     assert (below.compact_revision, at.compact_revision, first.compact_revision) == (4, None, 4)
-    assert below.subscription.state is State.GONE
+    assert below.subscription.state is WatcherState.GONE
     assert at.events == [b"a=2@4", b"a=3@5(2)", b"a=4@6(3)"], (
         "only prev_kv from before the compacted revision is missing"
     )
@@ -360,13 +362,13 @@ def test_a_start_below_the_compacted_revision_ends_in_the_next_round():
 
 def test_a_compaction_ends_the_watch_of_a_slow_watcher():
     db = WatchedStore()
-    watcher = db.watch(b"a", room=0)
+    watcher = db.watch(b"a", capacity=0)
     for number in range(5):
         db.put(b"a", b"%d" % number)
     db.store.compact(5)
     while db.store.compact_step():
         pass
-    watcher.room = 9
+    watcher.capacity = 9
     db.hub.resume(watcher.subscription)
     db.hub.catch_up()
     assert watcher.compact_revision == 5 and not watcher.deliveries and len(db.hub) == 0
@@ -410,12 +412,12 @@ def test_a_watcher_created_before_the_flush_gets_later_events_only():
 
 def test_a_watcher_that_was_full_gets_the_whole_delivery_again():
     db = WatchedStore()
-    watcher = db.watch(b"k", room=0)
+    watcher = db.watch(b"k", capacity=0)
     for number in range(3):
         db.commit(b"k", b"%d" % number)
     db.hub.flush()
-    assert watcher.deliveries == [] and watcher.subscription.state is State.UNSYNCED
-    watcher.room = 10
+    assert watcher.deliveries == [] and watcher.subscription.state is WatcherState.UNSYNCED
+    watcher.capacity = 10
     db.hub.resume(watcher.subscription)
     db.hub.catch_up()
     assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(4, 3)]
@@ -443,7 +445,7 @@ def test_invalid_watches_and_limits_are_rejected():
     assert caught.value.compact_revision == 0
     assert len(db.hub) == 0
     with pytest.raises(ValueError, match="at least 1"):
-        WatchLimits(max_batch_bytes=0)
+        CatchUpLimits(max_batch_bytes=0)
 
 
 def test_publishing_must_not_skip_a_revision():
@@ -490,7 +492,10 @@ def test_count_returns_the_watchers_in_each_state():
     db.watch(b"a", b"b", start=9)
     db.put(b"a")
     db.watch(b"a", start=2)
-    assert [db.hub.count(state) for state in (State.SYNCED, State.FUTURE, State.UNSYNCED, State.GONE)] == [
+    assert [
+        db.hub.count(state)
+        for state in (WatcherState.SYNCED, WatcherState.FUTURE, WatcherState.UNSYNCED, WatcherState.GONE)
+    ] == [
         1,
         1,
         1,

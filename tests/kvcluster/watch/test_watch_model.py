@@ -17,20 +17,20 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from kvcluster import pb
 from kvcluster.mvcc import DELETE, Event, Store
-from kvcluster.watch import Hub, State, Subscription, WatchLimits
+from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
 
 KEYS = st.sampled_from([b"a", b"ab", b"b", b"c"])
 RANGES = st.sampled_from(
     [(b"a", b""), (b"ab", b""), (b"a", b"b"), (b"a", b"c"), (b"b", b"\x00"), (b"\x00", b"\x00"), (b"x", b"")]
 )
-ROOM = st.integers(0, 2) | st.just(1000)
+CAPACITY = st.integers(0, 2) | st.just(1000)
 PLAIN = {"prev_kv": False, "no_put": False, "no_delete": False}
 OPTIONS = st.just(PLAIN) | st.fixed_dictionaries({name: st.booleans() for name in PLAIN})
 SeenEvent = tuple[int, bytes, int, bytes | None]  # type, key, revision, value before
 
 
 class ModelReceiver:
-    """Collects the events that it receives, and checks them. It accepts `room` deliveries, and is full while that is 0.
+    """Collects the events that it receives, and checks them. It accepts `capacity` deliveries, and is full while that is 0.
 
     through: the revision up to which it has received all events.
     """
@@ -41,13 +41,13 @@ class ModelReceiver:
         key_range: tuple[bytes, bytes],
         options: dict[str, bool],
         start: int,
-        room: int,
+        capacity: int,
     ) -> None:
         self.machine = machine
         self.key, self.range_end = key_range
         self.options = options
         self.start = start
-        self.room = room
+        self.capacity = capacity
         self.rejected = False
         self.seen: list[SeenEvent] = []
         self.through = start - 1
@@ -58,10 +58,10 @@ class ModelReceiver:
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         assert subscription is self.subscription
         assert self.compact_revision is None and not self.cancelled and not self.rejected
-        if not self.room:
+        if not self.capacity:
             self.rejected = True
             return False
-        self.room -= 1
+        self.capacity -= 1
         parsed = pb.WatchResponse.FromString(events).events
         assert len(parsed) == count > 0
         assert self.through < parsed[0].kv.mod_revision and parsed[-1].kv.mod_revision <= revision
@@ -100,8 +100,8 @@ class HubComparedWithModel(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.store = Store()
-        limits = WatchLimits(max_batch_revisions=4, max_watchers_per_round=3, max_batch_bytes=60, max_round_bytes=150)
-        self.hub = Hub(self.store, limits=limits)
+        limits = CatchUpLimits(max_batch_revisions=4, max_watchers_per_round=3, max_batch_bytes=60, max_round_bytes=150)
+        self.hub = WatchHub(self.store, limits=limits)
         self.log: list[SeenEvent] = []
         self.receivers: list[ModelReceiver] = []
         self.cancelled_receivers: list[ModelReceiver] = []
@@ -135,22 +135,24 @@ class HubComparedWithModel(RuleBasedStateMachine):
         self.hub.publish(self.store.revision, events)
         self.hub.flush()
 
-    @rule(key_range=RANGES, back=st.integers(-6, 12) | st.none(), options=OPTIONS, room=ROOM)
-    def subscribe(self, key_range: tuple[bytes, bytes], back: int | None, options: dict[str, bool], room: int) -> None:
+    @rule(key_range=RANGES, back=st.integers(-6, 12) | st.none(), options=OPTIONS, capacity=CAPACITY)
+    def subscribe(
+        self, key_range: tuple[bytes, bytes], back: int | None, options: dict[str, bool], capacity: int
+    ) -> None:
         """Watches from `back` revisions ago; None: from now on."""
         start = 0 if back is None else max(1, self.store.revision - back)
-        receiver = ModelReceiver(self, key_range, options, start or self.store.revision + 1, room)
+        receiver = ModelReceiver(self, key_range, options, start or self.store.revision + 1, capacity)
         self.receivers.append(receiver)
         receiver.subscription = self.hub.subscribe(
             *key_range, start, receiver=receiver, tag=len(self.receivers), **options
         )
 
-    @rule(rooms=st.lists(ROOM, min_size=1, max_size=4))
-    def give_room(self, rooms: list[int]) -> None:
-        """Changes the room of the newest receivers. Those that have room now resume."""
-        for receiver, room in zip(reversed(self.receivers), rooms, strict=False):
-            receiver.room = room
-            if room:
+    @rule(capacities=st.lists(CAPACITY, min_size=1, max_size=4))
+    def give_capacity(self, capacities: list[int]) -> None:
+        """Changes the capacity of the newest receivers. Those that have capacity now resume."""
+        for receiver, capacity in zip(reversed(self.receivers), capacities, strict=False):
+            receiver.capacity = capacity
+            if capacity:
                 receiver.rejected = False
                 self.hub.resume(receiver.subscription)
 
@@ -191,9 +193,9 @@ class HubComparedWithModel(RuleBasedStateMachine):
     @precondition(lambda self: self.receivers)
     @rule()
     def settle(self) -> None:
-        """Gives all receivers room, and catches up until no watcher is unsynced."""
+        """Gives all receivers capacity, and catches up until no watcher is unsynced."""
         for receiver in self.receivers:
-            receiver.room, receiver.rejected = 1000, False
+            receiver.capacity, receiver.rejected = 1000, False
             self.hub.resume(receiver.subscription)
         rounds = 0
         while self.hub.catch_up():
@@ -201,7 +203,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
             rounds += 1
             assert rounds < 1000
         for receiver in self.receivers:
-            assert receiver.subscription.state is not State.UNSYNCED
+            assert receiver.subscription.state is not WatcherState.UNSYNCED
 
     @invariant()
     def watchers_have_seen_their_events(self) -> None:
@@ -212,9 +214,9 @@ class HubComparedWithModel(RuleBasedStateMachine):
                 assert [seen[:3] for seen in receiver.seen] == [
                     seen[:3] for seen in receiver.expected(self.hub.revision)
                 ]
-            elif receiver.subscription.state is State.FUTURE:
+            elif receiver.subscription.state is WatcherState.FUTURE:
                 assert not receiver.seen and receiver.start > self.hub.revision
-            elif receiver.subscription.state is State.GONE:
+            elif receiver.subscription.state is WatcherState.GONE:
                 assert receiver.cancelled or receiver.compact_revision is not None
 
 
@@ -230,7 +232,7 @@ def test_long_random_histories(seed: int):
     machine = HubComparedWithModel()
     keys = [b"a", b"ab", b"b", b"c"]
     ranges = [(b"a", b""), (b"ab", b""), (b"a", b"b"), (b"a", b"c"), (b"b", b"\x00"), (b"\x00", b"\x00")]
-    rooms = [0, 1, 2, 5, 1000]
+    capacities = [0, 1, 2, 5, 1000]
     steps = [
         (
             30,
@@ -253,10 +255,10 @@ def test_long_random_histories(seed: int):
                 random.choice(ranges),
                 random.choice([None, *range(-6, 13)]),
                 {name: random.random() < 0.2 for name in PLAIN},
-                random.choice(rooms),
+                random.choice(capacities),
             ),
         ),
-        (15, lambda: machine.give_room([random.choice(rooms) for _ in range(4)])),
+        (15, lambda: machine.give_capacity([random.choice(capacities) for _ in range(4)])),
         (3, lambda: len(machine.receivers) > 8 and machine.cancel(random.randrange(4))),
         (2, lambda: machine.compact(random.randrange(3, 12))),
         (5, lambda: machine.compact_step(random.randint(1, 4))),

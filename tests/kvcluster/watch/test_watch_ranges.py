@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvcluster.watch import Group
+from kvcluster.watch import WatcherGroup
 from kvcluster.watch.ranges import GroupTable
 
 KEYS = st.binary(max_size=2) | st.sampled_from([b"a", b"b", b"c", b"d"])
@@ -14,7 +14,7 @@ RANGES = st.tuples(KEYS, st.just(b"") | st.just(b"\x00") | KEYS).filter(
 )
 
 
-def _wants(group: Group, key: bytes) -> bool:
+def _wants(group: WatcherGroup, key: bytes) -> bool:
     if not group.range_end:
         return key == group.key
     return key >= group.key and (group.range_end == b"\x00" or key < group.range_end)
@@ -25,7 +25,7 @@ def test_find_returns_all_groups_that_want_the_key(steps: list[tuple[tuple[bytes
     """Each step adds a group, and may remove the one in the middle of the list."""
     table, groups = GroupTable(), []
     for (key, range_end), remove in steps:
-        group = Group(key, range_end, False, False, False)
+        group = WatcherGroup(key, range_end, False, False, False)
         table.add(group)
         groups.append(group)
         if remove:
@@ -39,7 +39,9 @@ def test_find_returns_all_groups_that_want_the_key(steps: list[tuple[tuple[bytes
 
 def test_the_example_in_the_docstring_of_ranges_py():
     table = GroupTable()
-    one, two, three = (Group(*ends, False, False, False) for ends in ((b"a", b"f"), (b"c", b"\x00"), (b"k", b"\x00")))
+    one, two, three = (
+        WatcherGroup(*ends, False, False, False) for ends in ((b"a", b"f"), (b"c", b"\x00"), (b"k", b"\x00"))
+    )
     for group in (one, two, three):
         table.add(group)
     found = [tuple(table.find(key)) for key in (b"a", b"b", b"c", b"f", b"k", b"z")]

@@ -12,7 +12,7 @@ from kvcluster.wire import (
     PREFACE,
     SERVER_STREAM,
     UNARY,
-    Method,
+    RpcMethod,
     ServerConnection,
     ServiceCall,
     WireLimits,
@@ -36,12 +36,12 @@ class Toy:
         self.on_seen: Callable[[], object] = lambda: None
         self.calls: list[ServiceCall] = []
         self.methods = {
-            b"/toy/Echo": Method(UNARY, self.echo),
-            b"/toy/Fail": Method(UNARY, self.fail),
-            b"/toy/Never": Method(UNARY, self.never),
-            b"/toy/Bug": Method(UNARY, self.bug),
-            b"/toy/Chat": Method(BIDI, lambda call: _Chat(self, call)),
-            b"/toy/Count": Method(SERVER_STREAM, lambda call: _Count(self, call)),
+            b"/toy/Echo": RpcMethod(UNARY, self.echo),
+            b"/toy/Fail": RpcMethod(UNARY, self.fail),
+            b"/toy/Never": RpcMethod(UNARY, self.never),
+            b"/toy/Bug": RpcMethod(UNARY, self.bug),
+            b"/toy/Chat": RpcMethod(BIDI, lambda call: _Chat(self, call)),
+            b"/toy/Count": RpcMethod(SERVER_STREAM, lambda call: _Count(self, call)),
         }
 
     def record(self, event: Any) -> None:

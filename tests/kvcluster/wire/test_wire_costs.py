@@ -1,10 +1,10 @@
-"""The cost of frequent messages, as the number of calls to our own functions, which is the same on every machine."""
+"""The cost of frequent messages, as the number of calls to our own functions, which is the same on every host."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from kvcluster.wire import UNARY, Method, frames
+from kvcluster.wire import UNARY, RpcMethod, frames
 from kvcluster.wire.stream import Http2Stream
 from tests.call_counter import calls_of
 
@@ -13,7 +13,7 @@ from .conftest import NewClient, RawClient, Toy, head, message
 
 def test_request_reaches_its_handler_in_six_calls():
     calls: list[Any] = []
-    client = RawClient({b"/toy/Put": Method(UNARY, lambda call, payload: calls.append(call))})
+    client = RawClient({b"/toy/Put": RpcMethod(UNARY, lambda call, payload: calls.append(call))})
     client.start()
     client.send(head(1, "/toy/Put"), message(1, b"x" * 256))
     request = head(3, "/toy/Put") + message(3, b"x" * 256)

@@ -12,7 +12,7 @@ from kvcluster.wire.frames import DATA, END_STREAM, GOAWAY, PADDED, frame
 
 from .conftest import Toy, head, message
 
-LIMITS = WireLimits(max_message_bytes=1000, max_header_list_bytes=4000, max_nuisances=50)
+LIMITS = WireLimits(max_message_bytes=1000, max_header_list_bytes=4000, max_overhead_frames=50)
 
 
 def serve(*chunks: bytes) -> tuple[bytes, bool]:

@@ -14,8 +14,8 @@ from kvcluster.wire import (
     LOW_WATER_BYTES,
     UNARY,
     ClientConnection,
-    Method,
     Outcome,
+    RpcMethod,
     ServerConnection,
     WireLimits,
     codes,
@@ -96,15 +96,15 @@ def test_empty_messages_are_sent(toy: Toy):
     assert caller.outcome == Outcome(codes.OK, "")
 
 
-def test_errors_have_code_and_text(toy: Toy):
+def test_errors_have_code_and_message(toy: Toy):
     pair, caller = Pair(toy.methods), Caller()
     pair.client.call_unary("/toy/Fail", b"\x09" + "nicht möglich 🙁".encode(), caller.on_end)
     pair.run()
     assert (caller.outcome.code, caller.outcome.text) == (codes.FAILED_PRECONDITION, "nicht möglich 🙁")
 
 
-def test_very_long_error_text_is_shortened(toy: Toy):
-    pair, caller = Pair({b"/x/Y": Method(UNARY, lambda call, payload: call.fail(13, "ü" * 100_000))}), Caller()
+def test_very_long_error_message_is_truncated(toy: Toy):
+    pair, caller = Pair({b"/x/Y": RpcMethod(UNARY, lambda call, payload: call.fail(13, "ü" * 100_000))}), Caller()
     pair.client.call_unary("/x/Y", b"", caller.on_end)
     pair.run()
     assert caller.outcome.text == "ü" * (len(caller.outcome.text))
@@ -143,7 +143,7 @@ def echo(call: Any, payload: bytes) -> None:
 def test_concurrent_calls_succeed_with_windows_of_any_size(sizes: list[int], stream: int, connection: int, cut: int):
     """The bytes are split at random positions."""
     limits = windows(stream, connection)
-    pair = Pair({b"/x/Echo": Method(UNARY, echo)}, limits, limits)
+    pair = Pair({b"/x/Echo": RpcMethod(UNARY, echo)}, limits, limits)
     pair.cut_bytes = cut
     callers = [Caller() for _ in sizes]
     for number, (size, caller) in enumerate(zip(sizes, callers, strict=True)):

@@ -447,14 +447,14 @@ FLOODS = {
 
 @pytest.mark.parametrize("name", FLOODS)
 def test_floods_end_the_connection(new_client: NewClient, name: str):
-    client = new_client(max_nuisances=50).start()
+    client = new_client(max_overhead_frames=50).start()
     for number in range(200):
         client.send(FLOODS[name](number))
     assert client.fault == ENHANCE_YOUR_CALM
 
 
 def test_cancelled_calls_are_no_flood_if_as_many_finish(new_client: NewClient):
-    client = new_client(max_nuisances=50).start()
+    client = new_client(max_overhead_frames=50).start()
     for number in range(1, 1000, 4):
         client.send(head(number, "/toy/Chat"), frames.rst_stream(number, CANCEL))
         client.send(head(number + 2), message(number + 2))
@@ -463,7 +463,7 @@ def test_cancelled_calls_are_no_flood_if_as_many_finish(new_client: NewClient):
 
 def test_pings_with_data_are_no_flood(new_client: NewClient):
     """gRPC clients send them to measure the bandwidth, also on watch streams, where no call ends."""
-    client = new_client(max_nuisances=50).start()
+    client = new_client(max_overhead_frames=50).start()
     client.send(head(1, "/toy/Chat"))
     for _ in range(200):
         client.send(message(1, b"event", 0), frame(PING, 0, 0, bytes(8)), frames.window_update(0, 10))
@@ -471,7 +471,7 @@ def test_pings_with_data_are_no_flood(new_client: NewClient):
 
 
 def test_low_rate_of_cancelled_calls_is_no_flood(new_client: NewClient):
-    client = new_client(max_nuisances=50).start()
+    client = new_client(max_overhead_frames=50).start()
     for number in range(1, 1000, 2):
         client.send(head(number, "/toy/Chat"), frames.rst_stream(number, CANCEL))
         client.server.expire(number / 10)

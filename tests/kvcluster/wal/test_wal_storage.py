@@ -237,7 +237,7 @@ def test_a_snapshot_that_is_newer_than_the_log_is_kept_until_there_is_another(ne
         assert snapshots() == kept
 
 
-def test_a_sync_on_a_full_disk_changes_nothing_and_can_be_repeated(new_files: Any) -> None:
+def test_a_sync_on_a_full_disk_changes_nothing_and_can_be_retried(new_files: Any) -> None:
     files = new_files()
     storage = open_log(files)
     append_and_sync(storage, 1, b"first")

@@ -1,6 +1,6 @@
-"""The configuration of an API server: each field with its flag, for `apiserver up` and `apiserver serve`.
+"""API server configuration: each field with its flag, for `apiserver up` and `apiserver serve`.
 
-Flags have the names and the meaning that they have for kube-apiserver. --tls, --insecure and --max-events exist only here.
+Flags have the same names and meanings as in kube-apiserver. --tls, --insecure and --max-events exist only here.
 """
 
 from typing import Annotated, Literal, NamedTuple
@@ -9,52 +9,61 @@ from kvcluster.configuration.settings import DURATION, LIST, Flag, Form, show_ch
 from kvcluster.errors import ConfigError
 
 KUBERNETES_VERSION = "1.37.1"
-"""The version whose API and behaviour are served. All other places take it from here, and a test checks the documentation."""
+"""The Kubernetes version whose API and behaviour are served. It is set only here; a test checks the documentation."""
 KUBERNETES_MINOR = int(KUBERNETES_VERSION.split(".")[1])
 
 AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC"]
 """A value of kube-apiserver's --authorization-mode."""
 Runtime = Literal["simulated", "process", "cri"]
-"""How pods run: they only have a status, they are processes of this host, or they are containers of real images."""
+"""How pods run: simulated (status only), as processes on the host, or as containers of real images (CRI)."""
 Cloud = Literal["simulated", "none"]
-"""What gives Services of type LoadBalancer an address in a cluster with simulated nodes."""
+"""The cloud provider, which assigns addresses to Services of type LoadBalancer in a cluster with simulated nodes."""
 
 
 class AccessConfig(NamedTuple):
-    """TLS, authentication and authorization.
+    """The TLS, authentication and authorization settings of an API server.
 
-    By default the server uses plain HTTP on a loopback address, without authentication, and every request is allowed.
+    Use it to test a client with real credentials or under RBAC. By default the server uses plain HTTP on a loopback
+    address, without authentication, and allows every request. Each field is also a command-line flag, with the meaning
+    that it has in kube-apiserver.
+
+    Example:
+        from apiserver import AccessConfig, LocalCluster
+
+        access = AccessConfig(tls=True, authorization_modes=("Node", "RBAC"))
+        with LocalCluster(access=access) as cluster:
+            print(cluster.url)
     """
 
-    tls: Annotated[bool, Flag("Serve HTTPS, with a certificate that is generated at the start.")] = False
+    tls: Annotated[bool, Flag("Serve HTTPS, with a certificate that is generated at startup.")] = False
     cert_dir: Annotated[
         str, Flag("Directory of certificates and keys; missing ones are generated. Default: in memory.")
     ] = ""
     tls_cert_file: Annotated[str, Flag("Certificate file (PEM) for serving HTTPS.")] = ""
     tls_private_key_file: Annotated[str, Flag("Private key file for --tls-cert-file.")] = ""
     tls_min_version: Annotated[
-        Literal["VersionTLS12", "VersionTLS13"], Flag("Oldest version of TLS that clients may use.")
+        Literal["VersionTLS12", "VersionTLS13"], Flag("Minimum TLS version that clients may use.")
     ] = "VersionTLS12"
-    client_ca_file: Annotated[str, Flag("CA file for checking client certificates. Default: the generated CA.")] = ""
+    client_ca_file: Annotated[str, Flag("CA file for verifying client certificates. Default: the generated CA.")] = ""
     token_auth_file: Annotated[str, Flag('File of bearer tokens, one per line: token,user,uid,"group1,group2".')] = ""
     requestheader_client_ca_file: Annotated[
-        str, Flag("CA file for checking proxies that name the user in request headers.")
+        str, Flag("CA file for verifying front proxies, which pass the user in request headers.")
     ] = ""
     requestheader_allowed_names: Annotated[
-        tuple[str, ...], Flag("Common Names that these proxies may have, separated by commas. Default: any.", LIST)
+        tuple[str, ...], Flag("Common Names that front proxies may have, separated by commas. Default: any.", LIST)
     ] = ()
     requestheader_username_headers: Annotated[
         tuple[str, ...],
-        Flag("Headers in which they name the user, separated by commas. The first in a request counts.", LIST),
+        Flag("Request headers with the username, separated by commas. The first one present is used.", LIST),
     ] = ("X-Remote-User",)
     requestheader_group_headers: Annotated[
-        tuple[str, ...], Flag("Headers in which they name the user's groups, separated by commas.", LIST)
+        tuple[str, ...], Flag("Request headers with the user's groups, separated by commas.", LIST)
     ] = ("X-Remote-Group",)
     requestheader_extra_headers_prefix: Annotated[
-        tuple[str, ...], Flag("Prefixes of headers with further facts about the user, separated by commas.", LIST)
+        tuple[str, ...], Flag("Prefixes of request headers with extra user attributes, separated by commas.", LIST)
     ] = ("X-Remote-Extra-",)
     requestheader_uid_headers: Annotated[
-        tuple[str, ...], Flag("Headers in which they give the user's uid, separated by commas.", LIST)
+        tuple[str, ...], Flag("Request headers with the user's UID, separated by commas.", LIST)
     ] = ("X-Remote-Uid",)
     authorization_modes: Annotated[
         tuple[AuthorizationMode, ...],
@@ -65,7 +74,7 @@ class AccessConfig(NamedTuple):
         ),
     ] = ("AlwaysAllow",)
     anonymous_auth: Annotated[bool | None, Flag("Accept requests without credentials, as system:anonymous.")] = None
-    """None: unless the authorization mode is AlwaysAllow, as in kube-apiserver."""
+    """None enables anonymous requests unless the authorization mode is AlwaysAllow, as in kube-apiserver."""
     service_account_issuers: Annotated[
         tuple[str, ...],
         Flag(
@@ -76,24 +85,24 @@ class AccessConfig(NamedTuple):
     service_account_signing_key_file: Annotated[str, Flag("Private key file for signing service account tokens.")] = ""
     service_account_key_files: Annotated[
         tuple[str, ...],
-        Flag("Key file for checking service account tokens. Can be repeated.", name="service-account-key-file"),
+        Flag("Key file for verifying service account tokens. Can be repeated.", name="service-account-key-file"),
     ] = ()
     service_account_max_token_expiration_s: Annotated[
         int,
         Flag(
-            "Longest lifetime of a service account token in seconds; 0 means no limit.",
+            "Maximum lifetime of a service account token in seconds; 0 means no limit.",
             name="service-account-max-token-expiration",
             min=0,
         ),
     ] = 0
     service_account_extend_token_expiration: Annotated[
-        bool, Flag("Let tokens in pods be valid for a year, for programs that read them only once.")
+        bool, Flag("Extend projected tokens to a year, for clients that read them only once.")
     ] = True
     api_audiences: Annotated[
         tuple[str, ...], Flag("Audiences that tokens must be for, separated by commas. Default: the issuer.", LIST)
     ] = ()
     is_exposed: Annotated[
-        bool, Flag("Allow other addresses than loopback without TLS and authorization.", name="insecure")
+        bool, Flag("Allow non-loopback addresses without TLS and authorization.", name="insecure")
     ] = False
 
     def __repr__(self) -> str:
@@ -101,7 +110,7 @@ class AccessConfig(NamedTuple):
 
     @property
     def serves_tls(self) -> bool:
-        """Whether the server speaks HTTPS."""
+        """Whether the server serves HTTPS."""
         return self.tls or bool(self.tls_cert_file)
 
     @property
@@ -116,7 +125,7 @@ class AccessConfig(NamedTuple):
 
 
 class AuditConfig(NamedTuple):
-    """The audit log."""
+    """The settings of the audit log."""
 
     log_path: Annotated[
         str,
@@ -126,23 +135,23 @@ class AuditConfig(NamedTuple):
         str, Flag("Audit policy: which requests are logged, and how much of them.", name="audit-policy-file")
     ] = ""
     max_size_mb: Annotated[
-        int, Flag("Megabytes at which a new audit log is begun.", name="audit-log-maxsize", min=1)
+        int, Flag("Size in megabytes at which the audit log is rotated.", name="audit-log-maxsize", min=1)
     ] = 100
     max_backups: Annotated[
-        int, Flag("Most old audit logs that are kept; 0 means all.", name="audit-log-maxbackup", min=0)
+        int, Flag("Maximum number of old audit logs to keep; 0 means all.", name="audit-log-maxbackup", min=0)
     ] = 0
     max_age_days: Annotated[
-        int, Flag("Days for which old audit logs are kept; 0 means for ever.", name="audit-log-maxage", min=0)
+        int, Flag("Days for which old audit logs are kept; 0 means forever.", name="audit-log-maxage", min=0)
     ] = 0
 
 
 class KubeletConfig(NamedTuple):
-    """How the API server reaches the kubelets of real machines, for logs, commands and metrics."""
+    """How the API server connects to real kubelets, for logs, exec and metrics."""
 
     address_types: Annotated[
         tuple[str, ...],
         Flag(
-            "Which of a node's addresses is used, the first type that it has: separated by commas.",
+            "Node address types for reaching kubelets, in order of preference, separated by commas.",
             LIST,
             name="kubelet-preferred-address-types",
         ),
@@ -150,14 +159,14 @@ class KubeletConfig(NamedTuple):
     authority_file: Annotated[
         str,
         Flag(
-            "CA file for checking the certificates of kubelets. Default: they are not checked.",
+            "CA file for verifying the certificates of kubelets. Default: they are not verified.",
             name="kubelet-certificate-authority",
         ),
     ] = ""
     certificate_file: Annotated[
         str,
         Flag(
-            "Certificate file that kubelets are shown. Default: one of the generated CA.",
+            "Client certificate file for kubelets. Default: one signed by the generated CA.",
             name="kubelet-client-certificate",
         ),
     ] = ""
@@ -180,7 +189,7 @@ class ApiServerConfig(NamedTuple):
 
     host: Annotated[str, Flag("Address that the API server listens on.")] = "127.0.0.1"
     port: int = 0
-    """0: any free port. The flags of `up` and `serve` have other defaults."""
+    """0 selects a free port. The flags of `up` and `serve` have other defaults."""
     compaction_interval_s: Annotated[
         float,
         Flag(
@@ -190,12 +199,12 @@ class ApiServerConfig(NamedTuple):
         ),
     ] = 300.0
     seed: int | None = None
-    """Makes uids and generated names reproducible; None: random."""
+    """Makes UIDs and generated names reproducible. With None they are random."""
     access: AccessConfig = AccessConfig()
     service_networks: Annotated[
         tuple[str, ...],
         Flag(
-            "Network for service addresses; for two IP families, two networks separated by a comma.",
+            "CIDR for the cluster IPs of Services; for dual stack, two CIDRs separated by a comma.",
             LIST,
             name="service-cluster-ip-range",
         ),
@@ -206,24 +215,30 @@ class ApiServerConfig(NamedTuple):
     ] = (30000, 32767)
     disabled_admission: Annotated[
         tuple[str, ...],
-        Flag("Admission plugins to turn off, separated by commas.", LIST, name="disable-admission-plugins"),
+        Flag("Admission plugins to disable, separated by commas.", LIST, name="disable-admission-plugins"),
     ] = ()
     max_requests_in_flight: Annotated[
-        int, Flag("Most reads served at a time; further ones get status 429.", name="max-requests-inflight", min=1)
+        int,
+        Flag("Maximum number of reads in flight; further ones get status 429.", name="max-requests-inflight", min=1),
     ] = 400
     max_mutating_in_flight: Annotated[
         int,
         Flag(
-            "Most writes served at a time; further ones get status 429.", name="max-mutating-requests-inflight", min=1
+            "Maximum number of writes in flight; further ones get status 429.",
+            name="max-mutating-requests-inflight",
+            min=1,
         ),
     ] = 200
     has_own_nodes: bool = False
-    """Whether the nodes are those of this project. Then metrics.k8s.io has what their kubelets measure, and objects that have no
-    effect on them cause warnings."""
+    """Whether this project runs the nodes. If so, metrics.k8s.io serves their kubelets' measurements, and objects that
+    have no effect on them cause warnings.
+    """
     event_ttl_s: Annotated[
         int, Flag("How long events are kept, such as 1h0m0s.", DURATION, name="event-ttl", min=1)
     ] = 3600
-    max_events: Annotated[int, Flag("Most events that are kept; then the oldest are deleted.", min=1)] = 50_000
+    max_events: Annotated[int, Flag("Maximum number of events to keep; beyond it the oldest are deleted.", min=1)] = (
+        50_000
+    )
     audit: AuditConfig = AuditConfig()
     kubelets: KubeletConfig = KubeletConfig()
 

@@ -1,6 +1,7 @@
-"""Errors of the API: one exception with the fields of a Status object, and a function for each reason.
+"""API errors: one exception with the fields of a Status object, and a constructor for each reason.
 
-Reasons and messages are the same as in Kubernetes 1.36 (apimachinery api/errors), because clients depend on them.
+Reasons and messages are the same as in Kubernetes 1.36, because clients depend on them. Upstream:
+apimachinery/pkg/api/errors.
 """
 
 from __future__ import annotations
@@ -10,9 +11,17 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
+__all__ = [
+    "Cause",
+    "ServerUnreachableError",
+    "StatusError",
+]
+
 
 class Cause(NamedTuple):
-    """What is wrong with a field. reason: FieldValueRequired, FieldValueInvalid, FieldValueNotSupported, …"""
+    """A field error, as in metav1.StatusCause. `reason` is FieldValueRequired, FieldValueInvalid,
+    FieldValueNotSupported, …
+    """
 
     reason: str
     message: str
@@ -20,14 +29,28 @@ class Cause(NamedTuple):
 
 
 Causes = Iterable[Cause]
-"""What is wrong with a value. Most rules yield it."""
+"""The field errors of a value. Most validation functions yield them."""
 
 
 class StatusError(Exception):
-    """A request that the server has rejected.
+    """An error response from the API server, with the fields of its Status object.
 
-    code: the HTTP status. reason: a word for programs, such as "NotFound" or "Conflict". message: a sentence for people. details:
-    the object Status.details.
+    Catch it around client calls and branch on `reason`, as Go code does with `errors.IsNotFound`.
+
+    Args:
+        code: The HTTP status code.
+        reason: The machine-readable reason, such as "NotFound" or "Conflict".
+        message: The human-readable description.
+        details: The `details` field of the Status object.
+
+    Example:
+        from apiserver import LocalCluster, StatusError
+
+        with LocalCluster() as cluster:
+            try:
+                cluster.client().get("namespaces", "missing")
+            except StatusError as error:
+                assert (error.code, error.reason) == (404, "NotFound")
     """
 
     def __init__(self, code: int, reason: str, message: str, details: dict[str, Any] | None = None) -> None:
@@ -36,10 +59,14 @@ class StatusError(Exception):
         self.reason = reason
         self.message = message
         self.details = details
-        self.continue_token = ""  # of an expired page: continues the list at a newer revision
+        self.continue_token = ""  # if a continue token has expired: resumes the list at a newer revision
 
     def to_status(self) -> dict[str, Any]:
-        """The Status object of this error."""
+        """Converts the error to a Status object.
+
+        Returns:
+            The Status object, as the server sends it in a response body.
+        """
         status: dict[str, Any] = {
             "kind": "Status",
             "apiVersion": "v1",
@@ -114,7 +141,7 @@ def forbidden(group: str, plural: str, name: str, why: str, causes: list[Cause] 
 
 
 MAX_CAUSES = 1000
-"""Limit for one response. Further causes are left out."""
+"""The maximum number of causes in one response. Further causes are omitted."""
 
 
 def _causes(causes: list[Cause]) -> list[dict[str, str]]:
@@ -122,14 +149,14 @@ def _causes(causes: list[Cause]) -> list[dict[str, str]]:
 
 
 def invalid(group: str, kind: str, name: str, causes: list[Cause]) -> StatusError:
-    """422: the object breaks rules of its kind. kind: such as "Pod", not the plural "pods"."""
-    texts = list(dict.fromkeys(f"{cause.field}: {cause.message}" for cause in causes[:MAX_CAUSES]))  # no text twice
-    said = texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]"
+    """422: the object fails validation. `kind` is the kind, such as "Pod", not the plural "pods"."""
+    messages = list(dict.fromkeys(f"{cause.field}: {cause.message}" for cause in causes[:MAX_CAUSES]))  # deduplicated
+    summary = messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
     details = _details(group, kind, name, causes=_causes(causes))
-    return StatusError(422, "Invalid", f'{_qualified(group, kind)} "{name}" is invalid: {said}', details)
+    return StatusError(422, "Invalid", f'{_qualified(group, kind)} "{name}" is invalid: {summary}', details)
 
 
-# Called with the message.
+# Each of these takes the message.
 bad_request = partial(StatusError, 400, "BadRequest")
 not_acceptable = partial(StatusError, 406, "NotAcceptable")
 expired = partial(StatusError, 410, "Expired")  # the requested revision was compacted

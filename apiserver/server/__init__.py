@@ -1,12 +1,14 @@
-"""The API server. It knows none of its clients. A request passes these packages from top to bottom:
+"""The Kubernetes API server (upstream: kube-apiserver). It imports none of its clients.
 
-http            connections, routing, access checks, formats
-subresources    requests that do more than read or write an object; aggregation: API groups of other servers
-registry        the steps of every write, with admission in between
+A request passes through these packages from top to bottom:
+
+http            connections, routing, authentication and authorization, content negotiation
+subresources    requests that do more than read or write an object; aggregation: API groups of extension servers
+registry        the steps of every write, including admission
 storage         the objects in the store, and the watch cache
-assembly        puts these together; `ApiServer` is the result
+assembly        wires these together into an `ApiServer`
 
-Modules are loaded on first use.
+Modules are imported on first use.
 """
 
 from __future__ import annotations
@@ -16,11 +18,7 @@ from typing import TYPE_CHECKING
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.server.assembly import ApiServer, Credentials, InProcessTransport, is_loopback
+    from apiserver.server.assembly import ApiServer, Credentials, InProcessTransport
     from apiserver.server.auth import User
 else:
-    __getattr__ = lazy_getattr(
-        __name__, assembly=["ApiServer", "Credentials", "InProcessTransport", "is_loopback"], auth=["User"]
-    )
-
-__all__ = ["ApiServer", "Credentials", "InProcessTransport", "User", "is_loopback"]
+    __getattr__ = lazy_getattr(__name__)

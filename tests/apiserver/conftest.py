@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from apiserver.client import Answer, Client, LineStream, Object
+from apiserver.client import Client, LineStream, Object, TransportResponse
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError, expired
 from apiserver.objects.kinds import catalog
@@ -72,7 +72,7 @@ class FaultyApi:
     """A transport to an API server that can inject faults.
 
     requests: the "METHOD path" of each request; watches have the method WATCH, or LIST+WATCH if they send the existing objects
-    first. streams_lists: False imitates an old server, which rejects LIST+WATCH. hangs: whether requests get no answer.
+    first. streams_lists: False imitates an old server, which rejects LIST+WATCH. hangs: whether requests get no response.
     url: for clients with a socket.
     """
 
@@ -150,7 +150,7 @@ class FaultyApi:
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
-    ) -> Answer:
+    ) -> TransportResponse:
         if self.hangs:
             await asyncio.Event().wait()
         failure = self._find_failure(f"{method} {path}")

@@ -1,10 +1,10 @@
-"""A transport between a client and its server. Subclasses change requests or answers."""
+"""A transport between a client and its server. Subclasses change requests or responses."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from apiserver.client import Answer, LineStream, Transport
+from apiserver.client import LineStream, Transport, TransportResponse
 
 Pairs = Iterable[tuple[str, str]]
 
@@ -17,7 +17,7 @@ class PassingTransport:
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
-    ) -> Answer:
+    ) -> TransportResponse:
         return await self._transport.request(method, path, query=query, headers=headers, body=body)
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
@@ -28,10 +28,10 @@ class PassingTransport:
 
 
 class WithoutAccept(PassingTransport):
-    """Drops the header Accept, so that the server answers like an old one, without aggregated discovery."""
+    """Drops the header Accept, so that the server responds like an old one, without aggregated discovery."""
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
-    ) -> Answer:
+    ) -> TransportResponse:
         headers = [(name, value) for name, value in headers if name.lower() != "accept"]
         return await super().request(method, path, query=query, headers=headers, body=body)

@@ -1,8 +1,8 @@
-"""Admission plugins, which change or reject objects before they are stored.
+"""Admission control: plugins that mutate or deny objects before they are stored. Upstream: plugin/pkg/admission.
 
-`PLUGINS` are in kube-apiserver's order. The server adds those that need more than the object: webhooks, policies, and the plugins
-of `certificates`, `devices`, `node_credentials` and `roles`, which need its authorizer; and IGNORED_OBJECTS, if nodes of this
-project exist.
+`PLUGINS` are in kube-apiserver's order. The server adds the plugins that need more than the object: webhooks, policies,
+and the plugins of `certificates`, `devices`, `node_credentials` and `roles`, which need its authorizer. It also adds
+IGNORED_OBJECTS if this project runs the nodes.
 """
 
 from collections.abc import Iterable

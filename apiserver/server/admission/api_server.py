@@ -1,7 +1,7 @@
-"""ApiServerAddresses: only administrators may change the endpoints of the service default/kubernetes.
+"""ApiServerAddresses admission plugin: only administrators may change the endpoints of default/kubernetes.
 
-Unlike other endpoints, they may have loopback addresses, because the API server may listen on one. Otherwise the owner of the
-namespace could reach every program of that machine through the service, such as the store.
+Unlike other endpoints, they may have loopback addresses, because the API server may listen on one. Without this plugin
+the owner of the namespace could reach every process on that host through the Service, such as the store.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Admission of requests for certificates, and of root certificates.
+"""Admission of CertificateSigningRequests (CSRs), PodCertificateRequests and ClusterTrustBundles.
 
-    create                  sets the user who sends the request, whatever the body says
+    create                  records the requesting user, whatever the body says
     update of /approval     needs the verb `approve` on the signer, or on all signers of its domain (DOMAIN/*)
     update of /status       needs the verb `sign` on them, if the certificate or a condition changes
 
 A change of a PodCertificateRequest's status needs `sign`, too, and a ClusterTrustBundle of a signer needs `attest`.
 
-Requests to the signer kube-apiserver-client must not contain the group system:masters. Missing times of conditions are set.
-Texts and rules: Kubernetes, plugin/pkg/admission/certificates.
+Requests to the signer kube-apiserver-client must not contain the group system:masters. Missing condition timestamps are set.
+Upstream: plugin/pkg/admission/certificates.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ API_SERVER_CLIENT = "kubernetes.io/kube-apiserver-client"
 
 
 def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
-    """allows: the server's authorizer."""
+    """Builds the plugin. `allows` is the server's authorizer."""
 
     async def check_approval(attributes: Attributes) -> None:
         check(attributes, "approve")
@@ -85,7 +85,7 @@ def signer_of(obj: Object | None) -> str:
 
 
 def _changes_only_owners(attributes: Attributes) -> bool:
-    """Whether an update is one of the garbage collector: of owners and finalizers."""
+    """Whether an update changes only ownerReferences and finalizers, as the garbage collector does."""
 
     def rest(obj: Object) -> Object:
         ignored = ("ownerReferences", "finalizers", "managedFields", "resourceVersion")
@@ -110,8 +110,8 @@ async def _check_subject(attributes: Attributes) -> None:
 
 
 def parse_signing_request(attributes: Attributes) -> Any:
-    """Returns the `pki.Request` in a CertificateSigningRequest. Raises Forbidden if it is not valid."""
-    from kvcluster.security.pki import PkiError, parse_request  # here, because it loads cryptography
+    """Returns the `pki.CertificateRequest` in a CertificateSigningRequest. Raises Forbidden if it is not valid."""
+    from kvcluster.security.pki import PkiError, parse_request  # imported lazily, because it loads cryptography
 
     try:
         return parse_request(b64decode(attributes.obj["spec"].get("request") or ""))

@@ -1,10 +1,11 @@
-"""Runs admission plugins, which change or reject objects before they are stored.
+"""The admission chain: runs the plugins that mutate or deny objects before they are stored.
 
-    mutate      change the object, in the order of the plugins; once more if a webhook or policy has changed it
-    validate    check the object after it was validated
-    account     return other objects that change with this one, such as quotas; all are stored in one transaction
+    mutate      changes the object, in plugin order; reinvoked once if a webhook or policy has changed it
+    validate    checks the object after it has passed validation
+    account     returns other objects that change with this one, such as quotas; all are stored in one transaction
 
-Each step may reject the request by raising StatusError. A deletion can only be rejected.
+Each step may deny the request by raising StatusError. A deletion can only be denied, not mutated. Upstream:
+apiserver/pkg/admission.
 """
 
 from __future__ import annotations
@@ -25,8 +26,10 @@ DELETE = "DELETE"
 CONNECT = "CONNECT"
 
 
-class Objects(Protocol):
-    """The other objects of the server, see registry.ServedResources. resource_name: see Resource.full_name."""
+class ObjectLister(Protocol):
+    """Reads the server's other objects; registry.ServedResources implements it. `resource_name` is a
+    Resource.full_name.
+    """
 
     clock: Clock
 
@@ -45,15 +48,15 @@ class Objects(Protocol):
 
 @dataclass(eq=False, slots=True)
 class Attributes:
-    """A request for admission.
+    """The attributes of an admission request.
 
     operation    CREATE, UPDATE, DELETE or CONNECT
     resource     in the version of `obj` and `old`
     subresource  such as "status"; "" for the object itself
     namespace    "" if the resource has none
     name         of the object; a step may set it, if `is_unnamed`
-    obj          the object to be stored, which steps that change objects change in place; None for DELETE. If its resource has
-                 `shares_parts`, an update shares unchanged parts with `old`: such a step replaces its spec or status
+    obj          the object to be stored, which mutating steps change in place; None for DELETE. If its resource has
+                 `shares_fields`, an update shares unchanged fields with `old`: such a step replaces its spec or status
     old          the stored object; None for CREATE
     objects      the other objects of the server
     options      who makes the request, and how
@@ -68,7 +71,7 @@ class Attributes:
     name: str
     obj: Any
     old: Object | None
-    objects: Objects
+    objects: ObjectLister
     options: WriteOptions | DeleteOptions
     asked: Resource
     is_unnamed: bool = False
@@ -91,10 +94,11 @@ class Companion(NamedTuple):
 Step = Callable[[Attributes], Awaitable[Any]]
 
 
-class Again(NamedTuple):
-    """May be returned by a step that changes objects. step: replaces it if all steps run once more.
+class Reinvoke(NamedTuple):
+    """The reinvocation request that a mutating step may return.
 
-    is_needed: all steps have to run once more, because this one has changed the object.
+    `step` replaces that step in the second pass. `is_needed` says that all steps must run again, because this one has
+    changed the object.
     """
 
     step: Step
@@ -102,7 +106,7 @@ class Again(NamedTuple):
 
 
 async def mutate(steps: Sequence[Step], attributes: Attributes) -> None:
-    """Runs the steps that change the object, at most twice."""
+    """Runs the mutating steps, at most twice."""
     results = [await step(attributes) for step in steps]
     if any(results) and any(again is not None and again.is_needed for again in results):
         for step, again in zip(steps, results, strict=True):
@@ -135,9 +139,10 @@ class PluginStep(NamedTuple):
 
 
 class Plugin(NamedTuple):
-    """An admission plugin. name: as in Kubernetes, for disabling it. mutate, validate, account: see above.
+    """An admission plugin: its steps for the mutate, validate and account phases.
 
-    account: may run several times. Its steps return a list of Companions.
+    `name` is the upstream name, by which the plugin can be disabled. `account` steps may run several times, and return
+    a list of Companions.
     """
 
     name: str
@@ -173,6 +178,6 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
 
 
 def reject(attributes: Attributes, why: str, causes: list[Cause] | None = None) -> StatusError:
-    """403: `pods "x" is forbidden: why`. A name that may still change is not shown, so that repeated rejections are equal."""
+    """403: `pods "x" is forbidden: why`. A name that may still change is omitted, so that retries get the same error."""
     name = attributes.obj["metadata"]["generateName"] if attributes.is_unnamed else attributes.name
     return forbidden(attributes.resource.group, attributes.resource.plural, name, why, causes)

@@ -1,4 +1,4 @@
-"""DefaultStorageClass and DefaultIngressClass: a volume claim or ingress without a class gets the default one."""
+"""DefaultStorageClass and DefaultIngressClass admission plugins: set the default class of a PVC or an Ingress."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginS
 
 
 def _build(name: str, resource: str, classes: str, field: str, old_annotation: str, *markers: str) -> Plugin:
-    """field: of the spec, for the name of the class. old_annotation: names the class in older manifests.
+    """Builds a plugin that sets the spec field `field`. Older manifests name the class in `old_annotation`.
 
-    markers: annotations that mark a class as the default. If several classes are marked, the youngest is the default.
+    `markers` are the annotations that mark a class as the default. If several classes are marked, the newest wins.
     """
 
     async def set_default(attributes: Attributes) -> None:

@@ -1,4 +1,4 @@
-"""Admission of claims for devices: who may write which part of their status, and who gets admin access to devices.
+"""Admission of ResourceClaims (DRA): who may write which status fields, and who gets admin access to devices.
 
     status.allocation, status.reservedFor    the user needs the verb of the request on resourceclaims/binding
     status.devices                           for each driver whose entries change: arbitrary-node:VERB on resourceclaims/driver
@@ -7,7 +7,7 @@
     adminAccess                              the namespace needs the label resource.kubernetes.io/admin-access=true
 
 Unlike kube-apiserver, this server validates the object first.
-Texts and rules: Kubernetes, pkg/registry/resource.
+Upstream: pkg/registry/resource.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ GROUP = "resource.k8s.io"
 CLAIMS, TEMPLATES = f"resourceclaims.{GROUP}", f"resourceclaimtemplates.{GROUP}"
 ADMIN_ACCESS = "resource.kubernetes.io/admin-access"
 NODE_NAME = "authentication.kubernetes.io/node-name"
-"""What a service account token says about the node of its pod."""
+"""The key under which a service account token names the node of its pod."""
 
 _KEYS = ("driver", "pool", "device", "shareID")
 
 
 def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
-    """decide: the server's authorizer."""
+    """Builds the plugin. `decide` is the server's authorizer."""
 
     async def check_status(attributes: Attributes) -> None:
         status, old = attributes.obj.get("status") or {}, (attributes.old or {}).get("status") or {}
@@ -120,7 +120,7 @@ async def _check_requests(attributes: Attributes) -> None:
 
 
 async def _check_results(attributes: Attributes) -> None:
-    """An allocation does not change, so only new ones are checked."""
+    """An allocation is immutable, so only new allocations are checked."""
     if not ((attributes.old or {}).get("status") or {}).get("allocation"):
         await _check_admin_access(attributes, claim_devices(attributes.obj), "status.allocation.devices.results")
 

@@ -1,6 +1,7 @@
-"""IgnoredObjects: warns of objects that are stored, but that nothing in a cluster of this project implements.
+"""IgnoredObjects admission plugin: warns about objects that are stored but have no effect in this cluster.
 
-The server uses it only together with the project's own nodes. Other clusters may have a network plugin with policies.
+The server enables it only if this project runs the nodes. Other clusters may have a CNI plugin that enforces
+NetworkPolicies.
 """
 
 from __future__ import annotations

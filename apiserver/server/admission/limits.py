@@ -1,7 +1,7 @@
-"""LimitRanger: LimitRanges set the default requests and limits of containers, and restrict pods, containers and volume claims.
+"""LimitRanger admission plugin: defaults container resources, and enforces LimitRanges on pods and PVCs.
 
-An error lists all broken limits of a LimitRange.
-Texts and rules: Kubernetes, plugin/pkg/admission/limitranger.
+An error lists all violated limits of a LimitRange.
+Upstream: plugin/pkg/admission/limitranger.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ async def _set_defaults(attributes: Attributes) -> None:
 
 
 def _fill(word: str, container: Object, defaults: dict[str, Object]) -> Iterator[str]:
-    """Sets missing requests and limits of a container. Yields texts for the annotation that lists them."""
+    """Sets missing requests and limits of a container. Yields the entries of the annotation that lists them."""
     for field, amounts in defaults.items():
         resources = container.get("resources") or {}
         said = resources.get(field) or {}
@@ -68,7 +68,7 @@ async def _check_pod(attributes: Attributes) -> None:
         if any(limit.get("type") == "Pod" for limit in limits):
             users["Pod"] = [{field: pod_amounts(pod["spec"], field) for field in ("requests", "limits")}]
         pairs = [(limit, user) for limit in limits for user in users.get(limit["type"], ())]
-        _reject_any(attributes, [why for limit, user in pairs for why in _broken(limit, user)])
+        _reject_any(attributes, [why for limit, user in pairs for why in _violations(limit, user)])
 
 
 async def _check_claim(attributes: Attributes) -> None:
@@ -77,7 +77,7 @@ async def _check_claim(attributes: Attributes) -> None:
         return
     for limits in await _limits(attributes):
         mine = [limit for limit in limits if limit.get("type") == "PersistentVolumeClaim"]
-        _reject_any(attributes, [why for limit in mine for why in _broken_by_claim(limit, requests)])
+        _reject_any(attributes, [why for limit in mine for why in _pvc_violations(limit, requests)])
 
 
 def _reject_any(attributes: Attributes, causes: list[str]) -> None:
@@ -86,25 +86,28 @@ def _reject_any(attributes: Attributes, causes: list[str]) -> None:
         raise reject(attributes, different[0] if len(different) == 1 else f"[{', '.join(different)}]")
 
 
-def _broken(limit: Object, resources: Object) -> Iterator[str]:
-    """Yields why a pod or container breaks a limit."""
+def _violations(limit: Object, resources: Object) -> Iterator[str]:
+    """Yields a message for each way in which a pod or container violates a limit."""
     requests, limits = resources.get("requests") or {}, resources.get("limits") or {}
     for name, least in sorted((limit.get("min") or {}).items()):
         yield from _outside("minimum", limit["type"], name, least, (("request", requests), ("limit", limits)))
     for name, most in sorted((limit.get("max") or {}).items()):
         yield from _outside("maximum", limit["type"], name, most, (("limit", limits), ("request", requests)))
     for name, ratio in sorted((limit.get("maxLimitRequestRatio") or {}).items()):
-        yield from _too_far_apart(limit["type"], name, ratio, requests.get(name), limits.get(name))
+        yield from _ratio_violations(limit["type"], name, ratio, requests.get(name), limits.get(name))
 
 
-def _broken_by_claim(limit: Object, requests: Object) -> Iterator[str]:
+def _pvc_violations(limit: Object, requests: Object) -> Iterator[str]:
     for field, bound in (("min", "minimum"), ("max", "maximum")):
         for name, amount in sorted((limit.get(field) or {}).items()):
             yield from _outside(bound, limit["type"], name, amount, (("request", requests),))
 
 
 def _outside(bound: str, kind: str, name: str, amount: str, said: tuple[tuple[str, Object], ...]) -> Iterator[str]:
-    """Yields why an amount is outside of a bound. said: ("request" or "limit", the amounts); the first must have the resource."""
+    """Yields a message for each quantity that is outside a bound.
+
+    `said` has pairs of "request" or "limit" and a resource list. The first list must contain the resource.
+    """
     text = f"{bound} {name} usage per {kind} is {canonical_quantity(amount)}"
     first, amounts = said[0]
     if name not in amounts:
@@ -119,7 +122,7 @@ def _outside(bound: str, kind: str, name: str, amount: str, said: tuple[tuple[st
             return
 
 
-def _too_far_apart(kind: str, name: str, ratio: str, request: str | None, limit: str | None) -> Iterator[str]:
+def _ratio_violations(kind: str, name: str, ratio: str, request: str | None, limit: str | None) -> Iterator[str]:
     text = f"{name} max limit to request ratio per {kind} is {canonical_quantity(ratio)}"
     if request is None or not parse_quantity(request):
         yield f"{text}, but no request is specified or request is 0"

@@ -1,13 +1,13 @@
-"""Decides whether a webhook or an admission policy applies to a request, by its rules, selectors and conditions.
+"""Matches requests against the rules, selectors and matchConditions of admission webhooks and policies.
 
     rules         operation, group, version, resource, subresource and scope
     selectors     labels of the namespace, and of the new or the old object
-    conditions    expressions in CEL, all of which have to be true
+    conditions    CEL expressions, all of which must be true
 
 Unless matchPolicy is Exact, a rule for one version of a resource also matches requests for other versions. Then the webhook or
 policy gets the object in the version of the rule.
 
-Source: Kubernetes, apiserver/pkg/admission/plugin/webhook (generic, predicates, matchconditions).
+Upstream: apiserver/pkg/admission/plugin/webhook (generic, predicates, matchconditions).
 """
 
 from __future__ import annotations
@@ -78,11 +78,11 @@ def _is_own_write(operation: str, resource: Resource, subresource: str) -> bool:
     return part is not None and not {"patch", "update"} & set(part.verbs)
 
 
-class Matcher:
+class AdmissionMatcher:
     """The rules and selectors of a webhook, or the `matchConstraints` or `matchResources` of a policy."""
 
     def __init__(self, match: Object) -> None:
-        """match: after its defaults were set."""
+        """`match` has already been defaulted."""
         self._rules = _parse_rules(match.get("rules") or match.get("resourceRules"))
         self._excluded = _parse_rules(match.get("excludeResourceRules"))
         self._is_exact = match.get("matchPolicy") == "Exact"
@@ -163,18 +163,20 @@ async def objects_in(version: Resource, attributes: Attributes) -> tuple[Object 
 # Conditions -----------------------------------------------------------------------------------------------------------
 
 
-class ConditionError(Exception):
+class MatchConditionError(Exception):
     """A condition could not be evaluated."""
 
 
 T = TypeVar("T")
 
 QUICK_COST = 50_000
-"""The highest cost of expressions that are evaluated in the event loop: a few milliseconds."""
+"""The maximum CEL cost that is evaluated in the event loop: a few milliseconds."""
 
 
 async def within_limits(evaluate: Callable[[Any], T]) -> T:
-    """Calls a function that evaluates expressions, with a Budget. If it takes too long, starts it again in a thread."""
+    """Calls a function that evaluates CEL expressions with a cost Budget. If it is too expensive, reruns it in a
+    thread.
+    """
     from apiserver.objects.meta.cel import Budget
 
     quick = Budget(QUICK_COST)
@@ -216,5 +218,5 @@ class Conditions:
             except (ValueError, CostError) as error:  # ValueError: another server has accepted an invalid expression
                 problems.append(f"expression '{text}' resulted in error: {error}")
         if problems:
-            raise ConditionError(problems[0] if len(problems) == 1 else f"[{', '.join(problems)}]")
+            raise MatchConditionError(problems[0] if len(problems) == 1 else f"[{', '.join(problems)}]")
         return True

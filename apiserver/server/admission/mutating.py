@@ -1,4 +1,4 @@
-"""What mutating webhooks and policies have in common: some run once more if the object changes later, and all replace it."""
+"""Logic shared by mutating admission webhooks and policies: replacing the object, and reinvocation."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from apiserver.errors import Cause, StatusError, bad_request, internal_error, in
 from apiserver.objects.kinds import Resource, apply_scale, decode_object, restore
 from apiserver.objects.meta import Object, deep_copy
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.admission.chain import CREATE, Again, Attributes
+from apiserver.server.admission.chain import CREATE, Attributes, Reinvoke
 
 _KEPT = (
     "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "generation", "managedFields",
@@ -18,7 +18,10 @@ _KEPT = (
 
 
 async def replace(attributes: Attributes, version: Resource, changed: Object) -> None:
-    """changed: the object in this version, in the form that `reviews.show` returns. Raises StatusError for an invalid object."""
+    """Replaces the object with `changed`, which is in `version` and has the form that `reviews.show` returns.
+
+    Raises StatusError for an invalid object.
+    """
     obj = attributes.obj
     if attributes.subresource == "scale":
         apply_scale(attributes.resource, obj, changed)
@@ -62,12 +65,12 @@ def _keep_metadata(attributes: Attributes, made: Object) -> None:
 
 
 class Reinvocation:
-    """Which webhooks or policies have run, and which of them have to run again. Each is identified by a key."""
+    """Tracks which webhooks or policies have run, and which must be reinvoked. Each is identified by a key."""
 
     def __init__(self) -> None:
-        self.is_needed = False  # one of them has changed the object, so that all plugins have to run again
-        self.waiting: set[object] = set()  # those that want to run again after a later change
-        self.outdated: set[object] = set()  # those of them whose object has changed since
+        self.is_needed = False  # one has changed the object, so all plugins must run again
+        self.waiting: set[object] = set()  # keys to reinvoke after a later change
+        self.outdated: set[object] = set()  # waiting keys whose object has changed since
 
     def note(self, key: object, is_reinvoked: bool, is_changed: bool) -> None:
         """Called after a webhook or policy has run. is_reinvoked: its reinvocationPolicy is IfNeeded."""
@@ -83,8 +86,8 @@ Run = Callable[[Attributes, Callable[[object], bool], Reinvocation], Awaitable[N
 """(attributes, whether the webhook or policy with a key has to run, reinvocation): runs them and calls `note` for each."""
 
 
-async def run_reinvocable(run: Run, attributes: Attributes) -> Again:
-    """Runs all. Returns the step that runs the outdated ones again."""
+async def run_reinvocable(run: Run, attributes: Attributes) -> Reinvoke:
+    """Runs all webhooks or policies. Returns the step that reinvokes the outdated ones."""
     first = Reinvocation()
     await run(attributes, lambda key: True, first)
     seen = deep_copy(attributes.obj) if first.waiting else None
@@ -96,4 +99,4 @@ async def run_reinvocable(run: Run, attributes: Attributes) -> Again:
         if wanted:
             await run(attributes, wanted.__contains__, Reinvocation())
 
-    return Again(run_again, first.is_needed)
+    return Reinvoke(run_again, first.is_needed)

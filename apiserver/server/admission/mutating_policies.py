@@ -1,9 +1,9 @@
-"""MutatingAdmissionPolicy: expressions in CEL change objects before they are stored.
+"""MutatingAdmissionPolicy admission plugin: CEL expressions mutate objects before they are stored.
 
 Policies run in the order of their names. If one changes the object, the plugins of this server run again, and so do the earlier
 policies whose reinvocationPolicy is IfNeeded.
 
-Texts and rules: Kubernetes, apiserver/pkg/admission/plugin/policy/mutating.
+Upstream: apiserver/pkg/admission/plugin/policy/mutating.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from typing import Any
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, PatchError, deep_copy, json_patch, overlay
-from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Again, Attributes, Plugin, PluginStep, reject
-from apiserver.server.admission.matching import ConditionError, objects_in, within_limits
+from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
+from apiserver.server.admission.matching import MatchConditionError, objects_in, within_limits
 from apiserver.server.admission.mutating import Reinvocation, replace, run_reinvocable
-from apiserver.server.admission.policies import Case, Policies, Policy, see, with_variables
+from apiserver.server.admission.policies import AdmissionPolicy, Case, Policies, build_activation, with_variables
 from apiserver.server.admission.reviews import show
 
 
-class PolicyError(Exception):
+class MutationError(Exception):
     """A policy could not be evaluated, or its result does not fit the object."""
 
 
@@ -31,13 +31,15 @@ class MutatingPolicies(Policies):
         step = PluginStep(self.mutate, (CREATE, UPDATE, DELETE), concerns=self.concern)
         return Plugin("MutatingAdmissionPolicy", mutate=(step,))
 
-    async def mutate(self, attributes: Attributes) -> Again:
+    async def mutate(self, attributes: Attributes) -> Reinvoke:
         return await run_reinvocable(self._run, attributes)
 
     async def _run(
         self, attributes: Attributes, is_wanted: Callable[[object], bool], reinvocation: Reinvocation
     ) -> None:
-        """Raises the first error of a policy that may not fail. The causes of the exception list all errors."""
+        """Raises the first error of a policy whose failures are not ignored. The causes of the exception list all
+        errors.
+        """
         errors: list[str] = []
         for case in await self.find_cases(attributes):
             policy, binding = case.policy, case.binding
@@ -49,7 +51,7 @@ class MutatingPolicies(Policies):
             is_changed = False
             try:
                 is_changed = await self._apply(case, attributes)
-            except PolicyError as error:
+            except MutationError as error:
                 if not policy.may_fail:
                     errors.append(f"{where} denied request: {error}")
             reinvocation.note(key, policy.spec.get("reinvocationPolicy") == "IfNeeded", is_changed)
@@ -59,18 +61,18 @@ class MutatingPolicies(Policies):
     async def _apply(self, case: Case, attributes: Attributes) -> bool:
         """Returns whether the policy has changed the object. Raises PolicyError."""
         if case.error:
-            raise PolicyError(case.error)
+            raise MutationError(case.error)
         if attributes.obj is None:
             return False
         policy = case.policy
         version = case.version
         is_changed = False
-        data = {**await see(attributes, version, self._decide), "params": case.params}
+        data = {**await build_activation(attributes, version, self._decide), "params": case.params}
         try:
             if not await policy.conditions.hold(data):
                 return False
-        except ConditionError as error:
-            raise PolicyError(str(error)) from None
+        except MatchConditionError as error:
+            raise MutationError(str(error)) from None
         for mutation in policy.spec["mutations"]:
             shown = data["object"]
             patched = await within_limits(partial(patch, policy, mutation, version, data))
@@ -87,7 +89,7 @@ def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
     return StatusError(error.code, "Invalid", errors[0], details)
 
 
-def patch(policy: Policy, mutation: Object, version: Resource, data: Object, budget: Any) -> Object:
+def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Object, budget: Any) -> Object:
     """Returns the object after one mutation of a policy. data: the variables of expressions. Raises PolicyError."""
     from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
     from apiserver.objects.meta.cel import CostError
@@ -99,7 +101,7 @@ def patch(policy: Policy, mutation: Object, version: Resource, data: Object, bud
             return _apply_operations(data["object"], found, budget)
         return _apply_fields(version, data["object"], found, budget)
     except (ValueError, CostError) as error:
-        raise PolicyError(f"expression '{text}' resulted in error: {error}") from None
+        raise MutationError(f"expression '{text}' resulted in error: {error}") from None
 
 
 def _apply_fields(version: Resource, obj: Object, found: Any, budget: Any) -> Object:
@@ -107,10 +109,10 @@ def _apply_fields(version: Resource, obj: Object, found: Any, budget: Any) -> Ob
 
     fields = {**to_json(found, "Object", budget), "apiVersion": obj["apiVersion"], "kind": obj["kind"]}
     try:
-        # A copy, because defaults are set in it, while `obj` may share parts with the stored object.
+        # A copy, because defaults are set in it, while `obj` may share fields with the stored object.
         return deep_copy(overlay(version.shape, obj, fields))
     except ValueError as error:
-        raise PolicyError(f"error applying patch: {error}") from None
+        raise MutationError(f"error applying patch: {error}") from None
 
 
 def _apply_operations(obj: Object, found: list[Any], budget: Any) -> Object:
@@ -124,6 +126,6 @@ def _apply_operations(obj: Object, found: list[Any], budget: Any) -> Object:
         if op == "test":
             return obj  # a failed test skips the whole patch
         why = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
-        raise PolicyError(f"JSON Patch: {why}") from None
+        raise MutationError(f"JSON Patch: {why}") from None
     except StatusError as error:
-        raise PolicyError(f"JSON Patch: {error.message}") from None
+        raise MutationError(f"JSON Patch: {error.message}") from None

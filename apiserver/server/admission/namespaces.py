@@ -1,4 +1,7 @@
-"""NamespaceLifecycle: rejects new objects in missing or terminating namespaces, and the deletion of system namespaces."""
+"""NamespaceLifecycle admission plugin: denies new objects in missing or terminating namespaces.
+
+It also denies the deletion of system namespaces. Upstream: apiserver/pkg/admission/plugin/namespace/lifecycle.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ IMMORTAL = ("default", "kube-system", "kube-public")
 
 
 async def _check_namespace(attributes: Attributes) -> None:
-    """Only checks, but runs with the steps that change objects, so that a missing namespace is the first error."""
+    """Only validates, but runs in the mutating phase, so that a missing namespace is the first error."""
     if not attributes.resource.namespaced:
         return
     namespace = await attributes.find_namespace()

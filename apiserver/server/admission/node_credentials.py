@@ -1,4 +1,4 @@
-"""The rules of NodeRestriction for credentials: a kubelet gets tokens and certificates only for itself and its own pods.
+"""NodeRestriction rules for credentials: a kubelet gets tokens and certificates only for itself and its pods.
 
     serviceaccounts/token        bound to a pod of the node, for an audience that the pod's volumes need
     podcertificaterequests       for a pod of the node, from a signer that the pod's volumes name
@@ -14,7 +14,7 @@ from functools import partial
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, claim_of
+from apiserver.objects.placement import MIRROR, pvc_name_of
 from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, reject
 from apiserver.server.admission.node_restriction import get_known, restrict_nodes
@@ -99,7 +99,7 @@ async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
 async def _needs_audience(attributes: Attributes, pod: Object, audience: str) -> bool:
     """Whether a volume of the pod needs a token for this audience. "" is the API server's own.
 
-    Raises Forbidden if none is known to need it, and the claim, volume or driver of one is missing.
+    Raises Forbidden if none is known to need it, and the PVC, PersistentVolume or CSIDriver of one is missing.
     """
     if any(token.get("audience", "") == audience for token in _projections(pod, "serviceAccountToken")):
         return True
@@ -119,7 +119,7 @@ async def _needs_audience(attributes: Attributes, pod: Object, audience: str) ->
 async def _audiences_of_driver(attributes: Attributes, volume: Object, pod_name: str) -> list[str]:
     """The audiences for which the CSI driver of a pod's volume requests tokens. Raises NotFound."""
     source = volume
-    if claim_name := claim_of(volume, pod_name):
+    if claim_name := pvc_name_of(volume, pod_name):
         claim = await get_known(attributes, "persistentvolumeclaims", attributes.namespace, claim_name)
         source = (await get_known(attributes, "persistentvolumes", "", claim["spec"].get("volumeName", "")))["spec"]
     migrated = (driver for field, driver in _MIGRATED_DRIVERS.items() if field in source)

@@ -1,4 +1,4 @@
-"""NodeRestriction: a kubelet writes only its own Node, and what belongs to its own pods, whatever its roles allow.
+"""NodeRestriction admission plugin: a kubelet writes only its own Node and pods, whatever its roles allow.
 
 The plugin is enabled with the authorization mode Node, which decides what a kubelet may read. `node_credentials` has its rules
 for tokens and certificates. Source of the rules and messages: Kubernetes, plugin/pkg/admission/noderestriction, and the responses

@@ -1,19 +1,20 @@
-"""TaintNodesByCondition: taints new nodes, so that they get no pods until a controller finds them ready.
+"""TaintNodesByCondition admission plugin: taints new nodes until a controller finds them ready.
 
-Simulated nodes are ready when they register, and get no taint: removing it would cost as much as all else that they need.
+Simulated nodes are ready when they register, and get no taint: removing it would double their cost. Upstream:
+plugin/pkg/admission/nodetaint.
 """
 
 from __future__ import annotations
 
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement import is_machine
+from apiserver.objects.placement import is_external_node
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
 
 TAINT = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
 
 
 async def _taint(attributes: Attributes) -> None:
-    if is_condition_true(attributes.obj, "Ready") and not is_machine(attributes.obj):
+    if is_condition_true(attributes.obj, "Ready") and not is_external_node(attributes.obj):
         return
     taints = attributes.obj.setdefault("spec", {}).setdefault("taints", [])
     if not any(taint.get("key") == TAINT["key"] and taint.get("effect") == TAINT["effect"] for taint in taints):

@@ -1,4 +1,4 @@
-"""The options of requests that write: who writes, and how. The registry and admission plugins get them."""
+"""The options of create, update and delete requests, as the registry and admission plugins get them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class WriteOptions(NamedTuple):
     user           who writes
     may_create     called before an update creates its object; raises Forbidden
     tracks_fields  whether the registry updates managedFields; False: the caller has set them
-    warn           called with the text of each Warning header
+    warn           called with the message of each Warning header
     annotations    for the audit log, by key; admission adds to them
     verb           of the request: create, update or patch
     """
@@ -50,7 +50,7 @@ class DeleteOptions(NamedTuple):
     propagation       "Foreground", "Background", "Orphan", or "" for the default of the kind
     uid               a precondition; "": none
     resource_version  a precondition; "": none
-    cascades          the request has the deprecated orphanDependents: false; then the answer is 202 if the object is only marked
+    cascades          the request has the deprecated orphanDependents: false; then the status is 202 if the object is only marked
     dry_run, user, warn, annotations    as in WriteOptions
     """
 

@@ -1,9 +1,9 @@
-"""Refuses to resize pods in ways that their nodes cannot follow.
+"""Admission plugins that deny in-place pod resizes which the node cannot carry out.
 
-NodeDeclaredFeatureValidator: the kubelet is too old for it. PodResizeValidator: the node could never have the resources, even
-without other pods.
+NodeDeclaredFeatureValidator denies a resize if the kubelet is too old for it. PodResizeValidator denies it if it
+exceeds the node's allocatable resources, even without other pods.
 
-Texts and rules: Kubernetes, plugin/pkg/admission/nodedeclaredfeatures and podresize.
+Upstream: plugin/pkg/admission/nodedeclaredfeatures and podresize.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ async def _find_node(attributes: Attributes) -> Object:
     return node
 
 
-async def _check_room(attributes: Attributes) -> None:
+async def _check_allocatable(attributes: Attributes) -> None:
     spec, old = attributes.obj["spec"], attributes.old or {}
     name = spec.get("nodeName")
     if not name or spec == old.get("spec"):
@@ -51,11 +51,11 @@ async def _check_room(attributes: Attributes) -> None:
     if os != "linux":
         why = f'pod resize is only supported on linux nodes, node "{name}" is "{os}"'
         raise reject(attributes, why, [Cause("UnsupportedPlatform", "", "")])
-    room, wanted = count_resources((node.get("status") or {}).get("allocatable")), pod_requests(spec)
+    allocatable, wanted = count_resources((node.get("status") or {}).get("allocatable")), pod_requests(spec)
     missing = [
-        f"{resource}, requested: {wanted[resource]}, allocatable: {room.get(resource, 0)}"
+        f"{resource}, requested: {wanted[resource]}, allocatable: {allocatable.get(resource, 0)}"
         for resource in POD_RESOURCES
-        if wanted.get(resource, 0) > room.get(resource, 0)
+        if wanted.get(resource, 0) > allocatable.get(resource, 0)
     ]
     if missing:
         why = f"node didn't have enough allocatable resources: {'; '.join(missing)}"
@@ -65,4 +65,4 @@ async def _check_room(attributes: Attributes) -> None:
 NODE_FEATURES = Plugin(
     "NodeDeclaredFeatureValidator", validate=(PluginStep(_check_features, (UPDATE,), ("pods/resize",)),)
 )
-POD_RESIZE = Plugin("PodResizeValidator", validate=(PluginStep(_check_room, (UPDATE,), ("pods/resize",)),))
+POD_RESIZE = Plugin("PodResizeValidator", validate=(PluginStep(_check_allocatable, (UPDATE,), ("pods/resize",)),))

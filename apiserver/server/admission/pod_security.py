@@ -1,11 +1,11 @@
-"""PodSecurity: checks pods against the Pod Security Standards in the labels of their namespace.
+"""PodSecurity admission plugin: enforces the Pod Security Standards that a namespace's labels select.
 
-    pod-security.kubernetes.io/enforce     rejects pods that violate this standard
+    pod-security.kubernetes.io/enforce     denies pods that violate this standard
     pod-security.kubernetes.io/warn        warns of pods and pod templates that violate it; by default the same as `enforce`
     pod-security.kubernetes.io/audit       adds violations by pods and pod templates to the audit log
     …-version                              the version of the standard: "latest" or "v1.30"
 
-Texts and rules: Kubernetes, pod-security-admission/admission.
+Upstream: pod-security-admission/admission.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Checks pods against the Pod Security Standards "baseline" and "restricted" of Kubernetes 1.37.
 
 A namespace may select the standards of an older version. In this module, a version is the minor version of Kubernetes 1.
-Rules and texts: Kubernetes, pod-security-admission/policy.
+Upstream: pod-security-admission/policy.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _VOLUMES = frozenset(
 )  # fmt: skip
 
 
-class Violation(NamedTuple):
+class PodViolation(NamedTuple):
     """Why a pod violates a standard. reason: such as "host namespaces"; detail: such as "hostNetwork=true"."""
 
     reason: str
@@ -83,7 +83,7 @@ def _who(names: list[str]) -> str:
 # Baseline -------------------------------------------------------------------------------------------------------------
 
 
-def _app_armor(pod: Pod) -> Violation | None:
+def _app_armor(pod: Pod) -> PodViolation | None:
     bad = [
         (name, profile["type"]) for name, profile in pod.setters("appArmorProfile") if profile["type"] not in _PROFILES
     ]
@@ -99,7 +99,7 @@ def _app_armor(pod: Pod) -> Violation | None:
     values += notes
     reason = f"forbidden AppArmor profile{'s' if len(values) > 1 else ''}"
     return (
-        Violation(reason, f"{' and '.join(who)} must not set AppArmor profile type to {quoted(values)}")
+        PodViolation(reason, f"{' and '.join(who)} must not set AppArmor profile type to {quoted(values)}")
         if who
         else None
     )
@@ -117,19 +117,19 @@ def _added_capabilities(pod: Pod, allowed: frozenset[str]) -> str:
     )
 
 
-def _default_capabilities(pod: Pod) -> Violation | None:
+def _default_capabilities(pod: Pod) -> PodViolation | None:
     detail = _added_capabilities(pod, _CAPABILITIES)
-    return Violation("non-default capabilities", detail) if detail else None
+    return PodViolation("non-default capabilities", detail) if detail else None
 
 
-def _host_namespaces(pod: Pod) -> Violation | None:
+def _host_namespaces(pod: Pod) -> PodViolation | None:
     shared = [f"{field}=true" for field in ("hostNetwork", "hostPID", "hostIPC") if pod.spec.get(field)]
-    return Violation("host namespaces", ", ".join(shared)) if shared else None
+    return PodViolation("host namespaces", ", ".join(shared)) if shared else None
 
 
-def _host_paths(pod: Pod) -> Violation | None:
+def _host_paths(pod: Pod) -> PodViolation | None:
     names = [volume["name"] for volume in pod.spec.get("volumes") or () if volume.get("hostPath") is not None]
-    return Violation("hostPath volumes", _named("volume", names)) if names else None
+    return PodViolation("hostPath volumes", _named("volume", names)) if names else None
 
 
 def _uses(what: str, found: dict[str, set[str]], show: Callable[[Iterable[str]], str]) -> str:
@@ -138,18 +138,20 @@ def _uses(what: str, found: dict[str, set[str]], show: Callable[[Iterable[str]],
     return f"{'use' if len(found) > 1 else 'uses'} {what}{'s' if len(used) > 1 else ''} {show(used)}"
 
 
-def _host_ports(pod: Pod) -> Violation | None:
+def _host_ports(pod: Pod) -> PodViolation | None:
     ports = {
         each["name"]: {str(port["hostPort"]) for port in each.get("ports") or () if port.get("hostPort")}
         for each in pod.containers()
     }
     bad = {name: used for name, used in ports.items() if used}
     return (
-        Violation("hostPort", f"{_named('container', list(bad))} {_uses('hostPort', bad, ', '.join)}") if bad else None
+        PodViolation("hostPort", f"{_named('container', list(bad))} {_uses('hostPort', bad, ', '.join)}")
+        if bad
+        else None
     )
 
 
-def _probed_hosts(pod: Pod) -> Violation | None:
+def _probed_hosts(pod: Pod) -> PodViolation | None:
     bad: dict[str, set[str]] = {}
     for container in pod.containers():
         handlers = [container.get(probe) or {} for probe in ("livenessProbe", "readinessProbe", "startupProbe")]
@@ -162,21 +164,23 @@ def _probed_hosts(pod: Pod) -> Violation | None:
     forbidden = sorted(set().union(*bad.values()))
     what = "hostProbesOrHostLifecycles" if len(forbidden) > 1 else "hostProbeOrHostLifecycle"
     verb = "use" if len(bad) > 1 else "uses"
-    return Violation("hostProbesOrHostLifecycle", f"{_named('container', list(bad))} {verb} {what} {quoted(forbidden)}")
+    return PodViolation(
+        "hostProbesOrHostLifecycle", f"{_named('container', list(bad))} {verb} {what} {quoted(forbidden)}"
+    )
 
 
-def _privileged(pod: Pod) -> Violation | None:
+def _privileged(pod: Pod) -> PodViolation | None:
     names = [name for name, value in pod.setters("privileged") if value]
-    return Violation("privileged", f"{_who(names)} must not set securityContext.privileged=true") if names else None
+    return PodViolation("privileged", f"{_who(names)} must not set securityContext.privileged=true") if names else None
 
 
-def _proc_mount(pod: Pod) -> Violation | None:
+def _proc_mount(pod: Pod) -> PodViolation | None:
     bad = {name: value for name, value in pod.setters("procMount") if value != "Default"}
     detail = f"{_who(list(bad))} must not set securityContext.procMount to {quoted(sorted(set(bad.values())))}"
-    return Violation("procMount", detail) if bad else None
+    return PodViolation("procMount", detail) if bad else None
 
 
-def _proc_mount_of_host_users(pod: Pod) -> Violation | None:
+def _proc_mount_of_host_users(pod: Pod) -> PodViolation | None:
     return None if _has_own_users(pod) else _proc_mount(pod)
 
 
@@ -185,7 +189,7 @@ def _has_own_users(pod: Pod) -> bool:
     return pod.version >= 35 and pod.spec.get("hostUsers") is False
 
 
-def _selinux(pod: Pod) -> Violation | None:
+def _selinux(pod: Pod) -> PodViolation | None:
     allowed = (
         "",
         "container_t",
@@ -199,27 +203,27 @@ def _selinux(pod: Pod) -> Violation | None:
     wrong += [f"{field} may not be set" for field in ("user", "role") if any(value.get(field) for _, value in found)]
     names = [name for name, each in found if each.get("type", "") in types or each.get("user") or each.get("role")]
     detail = f"{_who(names)} set forbidden securityContext.seLinuxOptions: {'; '.join(wrong)}"
-    return Violation("seLinuxOptions", detail) if wrong else None
+    return PodViolation("seLinuxOptions", detail) if wrong else None
 
 
-def _seccomp(pod: Pod) -> Violation | None:
+def _seccomp(pod: Pod) -> PodViolation | None:
     bad = {name: value["type"] for name, value in pod.setters("seccompProfile") if value["type"] not in _PROFILES}
     detail = (
         f"{_who(list(bad))} must not set securityContext.seccompProfile.type to {quoted(sorted(set(bad.values())))}"
     )
-    return Violation("seccompProfile", detail) if bad else None
+    return PodViolation("seccompProfile", detail) if bad else None
 
 
-def _sysctls(pod: Pod) -> Violation | None:
+def _sysctls(pod: Pod) -> PodViolation | None:
     names = [each["name"] for each in (pod.spec.get("securityContext") or {}).get("sysctls") or ()]
     bad = [name for name in names if _SYSCTLS.get(name, LATEST + 1) > pod.version]
-    return Violation("forbidden sysctls", ", ".join(bad)) if bad else None
+    return PodViolation("forbidden sysctls", ", ".join(bad)) if bad else None
 
 
-def _windows_host_process(pod: Pod) -> Violation | None:
+def _windows_host_process(pod: Pod) -> PodViolation | None:
     names = [name for name, value in pod.setters("windowsOptions") if value.get("hostProcess")]
     detail = f"{_who(names)} must not set securityContext.windowsOptions.hostProcess=true"
-    return Violation("hostProcess", detail) if names else None
+    return PodViolation("hostProcess", detail) if names else None
 
 
 # Restricted -----------------------------------------------------------------------------------------------------------
@@ -229,28 +233,28 @@ def _is_windows(pod: Pod) -> bool:
     return pod.version >= 25 and (pod.spec.get("os") or {}).get("name") == "windows"
 
 
-def _escalation(pod: Pod) -> Violation | None:
+def _escalation(pod: Pod) -> PodViolation | None:
     good = {name for name, value in pod.setters("allowPrivilegeEscalation") if value is False}
     bad = [each["name"] for each in pod.containers() if each["name"] not in good]
     if not bad or _is_windows(pod):
         return None
     detail = f"{_named('container', bad)} must set securityContext.allowPrivilegeEscalation=false"
-    return Violation("allowPrivilegeEscalation != false", detail)
+    return PodViolation("allowPrivilegeEscalation != false", detail)
 
 
-def _few_capabilities(pod: Pod) -> Violation | None:
+def _few_capabilities(pod: Pod) -> PodViolation | None:
     good = {name for name, value in pod.setters("capabilities") if "ALL" in (value.get("drop") or ())}
     bad = [each["name"] for each in pod.containers() if each["name"] not in good]
     details = [f'{_named("container", bad)} must set securityContext.capabilities.drop=["ALL"]'] if bad else []
     details += filter(None, [_added_capabilities(pod, frozenset(("NET_BIND_SERVICE",)))])
-    return Violation("unrestricted capabilities", "; ".join(details)) if details and not _is_windows(pod) else None
+    return PodViolation("unrestricted capabilities", "; ".join(details)) if details and not _is_windows(pod) else None
 
 
-def _volume_types(pod: Pod) -> Violation | None:
+def _volume_types(pod: Pod) -> PodViolation | None:
     bad = {volume["name"]: volume.keys() - _VOLUMES - {"name"} for volume in pod.spec.get("volumes") or ()}
     bad = {name: kinds for name, kinds in bad.items() if kinds}
     detail = f"{_named('volume', list(bad))} {_uses('restricted volume type', bad, quoted)}" if bad else ""
-    return Violation("restricted volume types", detail) if bad else None
+    return PodViolation("restricted volume types", detail) if bad else None
 
 
 def _unset(pod: Pod, field: str) -> list[str]:
@@ -259,40 +263,40 @@ def _unset(pod: Pod, field: str) -> list[str]:
     return [] if "" in said else [each["name"] for each in pod.containers() if each["name"] not in said]
 
 
-def _not_root(pod: Pod) -> Violation | None:
+def _not_root(pod: Pod) -> PodViolation | None:
     reason = "runAsNonRoot != true"
     bad = [name for name, value in pod.setters("runAsNonRoot") if value is False]
     if _has_own_users(pod):
         return None
     if bad:
-        return Violation(reason, f"{_who(bad)} must not set securityContext.runAsNonRoot=false")
+        return PodViolation(reason, f"{_who(bad)} must not set securityContext.runAsNonRoot=false")
     unset = _unset(pod, "runAsNonRoot")
     detail = f"pod or {_named('container', unset)} must set securityContext.runAsNonRoot=true"
-    return Violation(reason, detail) if unset else None
+    return PodViolation(reason, detail) if unset else None
 
 
-def _user_zero(pod: Pod) -> Violation | None:
+def _user_zero(pod: Pod) -> PodViolation | None:
     names = [name for name, value in pod.setters("runAsUser") if value == 0]
     return (
-        Violation("runAsUser=0", f"{_who(names)} must not set runAsUser=0")
+        PodViolation("runAsUser=0", f"{_who(names)} must not set runAsUser=0")
         if names and not _has_own_users(pod)
         else None
     )
 
 
-def _seccomp_is_set(pod: Pod) -> Violation | None:
+def _seccomp_is_set(pod: Pod) -> PodViolation | None:
     if _is_windows(pod):
         return None
     unset = _unset(pod, "seccompProfile")
     wanted = 'securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost"'
     detail = f"pod or {_named('container', unset)} must set {wanted}"
-    return _seccomp(pod) or (Violation("seccompProfile", detail) if unset else None)
+    return _seccomp(pod) or (PodViolation("seccompProfile", detail) if unset else None)
 
 
 class Check(NamedTuple):
     """One rule of a standard. since: the first version that has it. is_replaced: "restricted" has a stricter rule instead."""
 
-    find: Callable[[Pod], Violation | None]
+    find: Callable[[Pod], PodViolation | None]
     since: int = 0
     is_replaced: bool = False
 
@@ -322,7 +326,7 @@ _OF_RESTRICTED = (
 )
 
 
-def violations(level: str, pod: Pod) -> list[Violation]:
+def violations(level: str, pod: Pod) -> list[PodViolation]:
     """The violations of a level, in Kubernetes' order."""
     if level == PRIVILEGED:
         return []

@@ -1,12 +1,12 @@
 """Admission plugins for pods.
 
-ServiceAccount            checks that the pod's account exists, and mounts its token into each container
+ServiceAccount            checks that the pod's ServiceAccount exists, and mounts its token into each container
 Priority                  sets spec.priority and spec.preemptionPolicy from the pod's priority class, or the default one
 DefaultTolerationSeconds  a pod stays five minutes on a node that is not ready or unreachable, unless it has its own tolerations
 RuntimeClass              a pod gets the overhead, node selector and tolerations of its runtime class
 PodTopologyLabels         a pod that is bound to a node gets the labels of the node's zone and region
 
-Texts and rules: Kubernetes, plugin/pkg/admission.
+Upstream: plugin/pkg/admission.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ ACCOUNT_RETRY_S = 0.1
 
 
 def service_account(sleep: Callable[[float], Awaitable[None]] = asyncio.sleep) -> Plugin:
-    """The plugin. It waits up to a second for the default account, which a controller creates in each new namespace.
+    """Builds the ServiceAccount plugin, which does not change mirror pods.
 
-    It does not change mirror pods, which represent pods that already run on a node.
+    It waits up to a second for the default ServiceAccount, which a controller creates in each new namespace.
     """
 
     async def mutate(attributes: Attributes) -> None:
@@ -90,8 +90,10 @@ def _mounts_token(spec: Object, account: Object) -> bool:
 
 
 def _mount_token(spec: Object, uid: str) -> None:
-    """uid: of the service account. Its pods have equal volumes, so that equal specs stay equal: they are validated and kept in
-    memory once."""
+    """Mounts a projected token. `uid` is that of the ServiceAccount.
+
+    All its pods get equal volumes, so that equal specs stay equal, and are validated and kept in memory once.
+    """
     volumes = spec.get("volumes") or []
     name = next((volume["name"] for volume in volumes if volume.get("name", "").startswith(TOKEN_VOLUME)), "")
     exists = bool(name)

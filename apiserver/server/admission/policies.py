@@ -1,9 +1,9 @@
-"""What mutating and validating admission policies have in common: bindings, parameters, and the variables of their expressions.
+"""Logic shared by mutating and validating admission policies: bindings, parameters and CEL variables.
 
 A policy applies to a request if one of its bindings matches. A binding may select parameters, which are objects of the policy's
 paramKind. Then the policy is evaluated once for each of them.
 
-Texts and rules: Kubernetes, apiserver/pkg/admission/plugin/policy/generic.
+Upstream: apiserver/pkg/admission/plugin/policy/generic.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, label_selector_of, split_api_version
 from apiserver.server.admission.chain import Attributes
-from apiserver.server.admission.matching import Conditions, Matcher, objects_in
+from apiserver.server.admission.matching import AdmissionMatcher, Conditions, objects_in
 from apiserver.server.admission.reviews import build_request, show
 from apiserver.server.auth import AuthorizationRequest, Decision, service_account_user
 
@@ -38,21 +38,23 @@ class Binding:
         self.reference: Object | None = spec.get("paramRef")
         match = spec.get("matchResources")
         self.matcher = (
-            None if match is None else Matcher({**match, "resourceRules": match.get("resourceRules") or [_EVERYTHING]})
+            None
+            if match is None
+            else AdmissionMatcher({**match, "resourceRules": match.get("resourceRules") or [_EVERYTHING]})
         )
 
 
-class Policy:
+class AdmissionPolicy:
     """A policy and its bindings. Each expression is compiled when it is first needed."""
 
     def __init__(self, source: Object, bindings: Iterable[Binding]) -> None:
         self.spec: Object = source["spec"]
         self.name: str = source["metadata"]["name"]
-        self.matcher = Matcher(self.spec.get("matchConstraints") or {})
+        self.matcher = AdmissionMatcher(self.spec.get("matchConstraints") or {})
         self.may_fail = self.spec.get("failurePolicy") == "Ignore"
         self.parameter_kind: Object | None = self.spec.get("paramKind")
         self.conditions = Conditions(self.spec.get("matchConditions"), has_params=self.parameter_kind is not None)
-        self._programs: dict[str, Any] = {}
+        self._compiled: dict[str, Any] = {}
         self.bindings = tuple(binding for binding in bindings if binding.policy_name == self.name)
 
     @cached_property
@@ -64,11 +66,11 @@ class Policy:
         return PolicyExpressions(self.spec)
 
     def compile(self, text: str) -> Any:
-        """The program of an expression. Raises ValueError."""
-        program = self._programs.get(text)
-        if program is None:
-            program = self._programs[text] = self.expressions.compile(text)
-        return program
+        """Compiles a CEL expression, once. Raises ValueError."""
+        compiled = self._compiled.get(text)
+        if compiled is None:
+            compiled = self._compiled[text] = self.expressions.compile(text)
+        return compiled
 
 
 class Case(NamedTuple):
@@ -77,7 +79,7 @@ class Case(NamedTuple):
     binding: None if the policy is misconfigured. params: the parameter object, or None. error: why the evaluation is impossible.
     """
 
-    policy: Policy
+    policy: AdmissionPolicy
     version: Resource
     binding: Binding | None
     params: Object | None = None
@@ -88,12 +90,12 @@ class Policies:
     """The policies of one kind, in the order of their names."""
 
     def __init__(self, versions_of: VersionsOf, decide: Decide) -> None:
-        """versions_of: see `Objects`. decide: the server's authorizer."""
+        """`versions_of` is that of `ObjectLister`. `decide` is the server's authorizer."""
         self._versions_of = versions_of
         self._decide = decide
         self._sources: list[Object] = []
         self._bindings: list[Binding] = []
-        self._policies: tuple[Policy, ...] = ()
+        self._policies: tuple[AdmissionPolicy, ...] = ()
 
     def configure(self, policies: Iterable[Object]) -> None:
         """Replaces all policies. After that, `Chain.clear` has to be called."""
@@ -106,7 +108,7 @@ class Policies:
         self._combine()
 
     def _combine(self) -> None:
-        made = (Policy(source, self._bindings) for source in self._sources)
+        made = (AdmissionPolicy(source, self._bindings) for source in self._sources)
         self._policies = tuple(policy for policy in made if policy.bindings)
 
     def concern(self, operation: str, resource: Resource, subresource: str) -> bool:
@@ -139,7 +141,7 @@ class Policies:
 # Parameters -----------------------------------------------------------------------------------------------------------
 
 
-def _find_kind(policy: Policy, attributes: Attributes) -> Resource | None:
+def _find_kind(policy: AdmissionPolicy, attributes: Attributes) -> Resource | None:
     """The resource of the policy's parameters, or None if it has no parameters. Raises ConfigurationError."""
     kind = policy.parameter_kind
     if kind is None:
@@ -182,13 +184,13 @@ async def _find_params(binding: Binding, kind: Resource | None, attributes: Attr
 # Expressions ----------------------------------------------------------------------------------------------------------
 
 
-async def see(attributes: Attributes, version: Resource, decide: Decide) -> Object:
-    """The variables that all expressions about a request have. decide: the server's authorizer."""
-    from apiserver.objects.meta.cel import Answer, Authorizer, ResourceCheck
+async def build_activation(attributes: Attributes, version: Resource, decide: Decide) -> Object:
+    """The CEL variables that every expression about a request can use. `decide` is the server's authorizer."""
+    from apiserver.objects.meta.cel import CelAuthorizer, CheckResult, ResourceCheck
 
-    def ask(*, account: tuple[str, str] | None = None, **question: str) -> Answer:
+    def ask(*, account: tuple[str, str] | None = None, **question: str) -> CheckResult:
         user = attributes.options.user if account is None else service_account_user(*account)
-        return Answer(*decide(AuthorizationRequest(user, **question)))
+        return CheckResult(*decide(AuthorizationRequest(user, **question)))
 
     obj, old = (show(attributes, each, version) for each in await objects_in(version, attributes))
     resource = attributes.resource
@@ -197,7 +199,7 @@ async def see(attributes: Attributes, version: Resource, decide: Decide) -> Obje
         "oldObject": old,
         "request": build_request(attributes, version),
         "namespaceObject": await _find_namespace(attributes),
-        "authorizer": Authorizer(ask),
+        "authorizer": CelAuthorizer(ask),
         "authorizer.requestResource": ResourceCheck(
             ask,
             group=resource.group,
@@ -225,30 +227,30 @@ async def _find_namespace(attributes: Attributes) -> Object | None:
 
 
 class Variables(dict[str, Any]):
-    """The variable `variables`: the policy's own variables, each evaluated once, when it is first used."""
+    """The CEL variable `variables`: the policy's own variables, each evaluated lazily and once."""
 
-    def __init__(self, programs: dict[str, Any], data: Object, budget: Any) -> None:
+    def __init__(self, compiled: dict[str, Any], data: Object, budget: Any) -> None:
         super().__init__()
-        self._programs = programs
+        self._compiled = compiled
         self._data = data
         self._budget = budget
         self._errors: dict[str, ValueError] = {}
 
     def __contains__(self, name: object) -> bool:
-        return name in self._programs
+        return name in self._compiled
 
     def __missing__(self, name: str) -> Any:
         if name in self._errors:
             raise self._errors[name].with_traceback(None)
         try:
-            value = self[name] = self._programs[name].evaluate(self._data, self._budget)
+            value = self[name] = self._compiled[name].evaluate(self._data, self._budget)
         except ValueError as error:
             self._errors[name] = error
             raise
         return value
 
 
-def with_variables(policy: Policy, data: Object, budget: Any) -> Object:
+def with_variables(policy: AdmissionPolicy, data: Object, budget: Any) -> Object:
     """`data` with the policy's own variables."""
     seen = dict(data)
     seen["variables"] = Variables(policy.expressions.variables, seen, budget)

@@ -1,10 +1,10 @@
-"""ResourceQuota: rejects objects that would exceed a quota of their namespace.
+"""ResourceQuota admission plugin: denies objects that would exceed a quota of their namespace.
 
 The new usage is stored in the quota's status in the same transaction as the object, and only if the quota has not changed. So
 concurrent writes, even on several servers, never exceed a quota, and a failed write does not count. The quota controller lowers
 the usage after objects are deleted.
 
-Texts and rules: Kubernetes, apiserver/pkg/admission/plugin/resourcequota.
+Upstream: apiserver/pkg/admission/plugin/resourcequota.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def _hard(quota: Object) -> Object:
 
 
 def _is_for(quota: Object, name: str, attributes: Attributes) -> bool:
-    """Whether the quota limits the object. Raises Forbidden if the object lacks an amount, or the quota's usage is unknown."""
+    """Whether the quota limits the object. Raises Forbidden if the object lacks a quantity, or the quota's usage is unknown."""
     limited = sorted(each for each in _hard(quota) if name in counted_resources(each))
     if not limited or not is_in_scope(quota, name, attributes.obj):
         return False
@@ -78,7 +78,7 @@ def _is_for(quota: Object, name: str, attributes: Attributes) -> bool:
 
 
 async def _usages(name: str, attributes: Attributes) -> tuple[Object, Object]:
-    """What the object uses, and what it used before."""
+    """The object's usage after and before the write."""
     now_s = attributes.objects.clock.now_s()
     devices = await _devices(attributes) if name == RESOURCE_CLAIMS else None
     usage = usage_of(name, attributes.obj, now_s, devices)
@@ -86,7 +86,7 @@ async def _usages(name: str, attributes: Attributes) -> tuple[Object, Object]:
 
 
 def _added(usage: Object, before: Object) -> Object:
-    """How much more is used than before."""
+    """The increase in usage."""
     more = {each: parse_quantity(amount) - parse_quantity(before.get(each, "0")) for each, amount in usage.items()}
     return {each: format_quantity(amount, quantity_family(usage[each])) for each, amount in more.items() if amount > 0}
 

@@ -1,6 +1,6 @@
-"""Builds the AdmissionReview for a webhook, and reads its answer.
+"""Builds the AdmissionReview request for a webhook, and parses its response.
 
-Source of texts: Kubernetes, apiserver/pkg/admission/plugin/webhook (request, errors) and apiserver/pkg/util/webhook.
+Upstream: apiserver/pkg/admission/plugin/webhook (request, errors) and apiserver/pkg/util/webhook.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def show(attributes: Attributes, obj: Object | None, version: Resource) -> Objec
 
 
 def build_review(request: Object, api_version: str, obj: Object | None, old: Object | None) -> Object:
-    """api_version: "v1" or "v1beta1"."""
+    """Builds an AdmissionReview. `api_version` is "v1" or "v1beta1"."""
     return {
         "kind": KIND,
         "apiVersion": f"{GROUP}/{api_version}",
@@ -83,7 +83,7 @@ def build_review(request: Object, api_version: str, obj: Object | None, old: Obj
 
 
 class ReviewResponse(NamedTuple):
-    """The answer of a webhook. patch: operations of a JSON patch, or None. result: the Status with the reason of a denial.
+    """The response of a webhook. patch: operations of a JSON patch, or None. result: the Status with the reason of a denial.
 
     notes: annotations for the audit log, by key.
     """
@@ -95,8 +95,8 @@ class ReviewResponse(NamedTuple):
     patch: Any = None
 
 
-class AnswerError(Exception):
-    """The answer of a webhook is invalid."""
+class WebhookResponseError(Exception):
+    """The response of a webhook is invalid."""
 
 
 _FIELDS = {
@@ -105,33 +105,33 @@ _FIELDS = {
 _STATUS_FIELDS = {"code": int, "details": dict, "message": str, "reason": str}
 
 
-def read_answer(review: Any, uid: str, api_version: str, *, may_patch: bool) -> ReviewResponse:
-    """review: the decoded body. Raises AnswerError."""
+def read_response(review: Any, uid: str, api_version: str, *, may_patch: bool) -> ReviewResponse:
+    """Parses `review`, the decoded response body. Raises WebhookResponseError."""
     if not isinstance(review, dict) or not isinstance(review.get("response"), dict):
-        raise AnswerError("webhook response was absent")
+        raise WebhookResponseError("webhook response was absent")
     response = review["response"]
     for field, kind in _FIELDS.items():
         if not isinstance(response.get(field), kind | None):
-            raise AnswerError(f"response.{field} is no {kind.__name__}")
+            raise WebhookResponseError(f"response.{field} is no {kind.__name__}")
     for field, kind in _STATUS_FIELDS.items():
         if not isinstance((response.get("status") or {}).get(field), kind | None):
-            raise AnswerError(f"response.status.{field} is no {kind.__name__}")
+            raise WebhookResponseError(f"response.status.{field} is no {kind.__name__}")
     if response.get("uid", "") != uid:
-        raise AnswerError(f'expected response.uid="{uid}", got "{response.get("uid", "")}"')
+        raise WebhookResponseError(f'expected response.uid="{uid}", got "{response.get("uid", "")}"')
     said, wanted = (review.get("apiVersion", ""), review.get("kind", "")), (f"{GROUP}/{api_version}", KIND)
     if said != wanted:
-        raise AnswerError(f"expected webhook response of {_type_text(*wanted)}, got {_type_text(*said)}")
+        raise WebhookResponseError(f"expected webhook response of {_type_text(*wanted)}, got {_type_text(*said)}")
     patch, patch_type = response.get("patch"), response.get("patchType")
     if not may_patch:
         for field, value in (("patch", patch), ("patchType", patch_type)):
             if value:
-                raise AnswerError(f"validating webhook may not return response.{field}")
+                raise WebhookResponseError(f"validating webhook may not return response.{field}")
     elif api_version == "v1" and patch and patch_type is None:
-        raise AnswerError("webhook returned response.patch but not response.patchType")
+        raise WebhookResponseError("webhook returned response.patch but not response.patchType")
     elif api_version == "v1" and not patch and patch_type is not None:
-        raise AnswerError("webhook returned response.patchType but not response.patch")
+        raise WebhookResponseError("webhook returned response.patchType but not response.patch")
     elif patch and patch_type not in (None, "JSONPatch"):
-        raise AnswerError(f'unsupported patch type "{patch_type}"')
+        raise WebhookResponseError(f'unsupported patch type "{patch_type}"')
     return ReviewResponse(
         response.get("allowed") is True,
         response.get("status") or {},
@@ -146,7 +146,7 @@ def _type_text(api_version: str, kind: str) -> str:
 
 
 def _read_patch(text: str) -> Any:
-    """Raises InternalError. The failurePolicy does not apply, because the webhook has answered."""
+    """Raises InternalError. The failurePolicy does not apply, because the webhook has responded."""
     try:
         return parse_json(base64.b64decode(text, validate=True))
     except (binascii.Error, TypeError, ValueError, StatusError) as error:
@@ -169,7 +169,7 @@ def apply_patch(webhook: str, obj: Object | None, operations: Any) -> Any:
 
 
 def denial(webhook: str, result: Object) -> StatusError:
-    """The error for a request that a webhook has denied. result: the Status in its answer, or {}."""
+    """The error for a request that a webhook has denied. result: the Status in its response, or {}."""
     subject = f'admission webhook "{webhook}" denied the request'
     message = result.get("message") or ""
     reason = result.get("reason") or ""

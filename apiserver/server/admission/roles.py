@@ -1,4 +1,4 @@
-"""Admission of roles and role bindings: users may only grant permissions that they have.
+"""RBAC escalation prevention for roles and role bindings: users may only grant permissions that they hold.
 
     Role, ClusterRole                  the user needs the verb `escalate` on the role, or every permission in it
     RoleBinding, ClusterRoleBinding    the user needs the verb `bind` on the role, or every permission in it
@@ -7,7 +7,7 @@
 An update that changes the labels of a role is checked too: by its labels, an aggregationRule may add its rules to other roles.
 
 Unlike kube-apiserver, this server validates the object first.
-Texts and rules: Kubernetes, pkg/registry/rbac.
+Upstream: pkg/registry/rbac.
 """
 
 from __future__ import annotations
@@ -18,7 +18,14 @@ from typing import Any
 from apiserver.errors import not_found
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.auth import FULL_AUTHORITY, AuthorizationRequest, Rules, User, escalation_text, is_superuser
+from apiserver.server.auth import (
+    FULL_AUTHORITY,
+    AuthorizationRequest,
+    ResolvedRules,
+    User,
+    escalation_message,
+    is_superuser,
+)
 
 GROUP = "rbac.authorization.k8s.io"
 ROLES = (f"roles.{GROUP}", f"clusterroles.{GROUP}")
@@ -29,7 +36,9 @@ FindRules = Callable[[str, str, str], Awaitable[list[dict[str, list[str]]] | Non
 
 
 def build_plugin(
-    allows: Callable[[AuthorizationRequest], bool], rules_of: Callable[[User, str], Rules], find_rules: FindRules
+    allows: Callable[[AuthorizationRequest], bool],
+    rules_of: Callable[[User, str], ResolvedRules],
+    find_rules: FindRules,
 ) -> Plugin:
     async def check_role(attributes: Attributes) -> None:
         if is_superuser(attributes.options.user):
@@ -43,9 +52,9 @@ def build_plugin(
         if may(attributes, "escalate", attributes.resource.plural, name):
             return
         held = rules_of(attributes.options.user, attributes.namespace)
-        why = escalation_text(attributes.options.user, held, rules)
+        why = escalation_message(attributes.options.user, held, rules)
         is_aggregated = aggregation is not None or before[1] is not None
-        if not why and is_aggregated and escalation_text(attributes.options.user, held, FULL_AUTHORITY):
+        if not why and is_aggregated and escalation_message(attributes.options.user, held, FULL_AUTHORITY):
             why = "must have cluster-admin privileges to use the aggregationRule"
         if why:
             raise reject(attributes, why)
@@ -64,7 +73,9 @@ def build_plugin(
         rules = await find_rules(kind, attributes.namespace, name)
         if rules is None:
             raise not_found(GROUP, plural, name)
-        why = escalation_text(attributes.options.user, rules_of(attributes.options.user, attributes.namespace), rules)
+        why = escalation_message(
+            attributes.options.user, rules_of(attributes.options.user, attributes.namespace), rules
+        )
         if why:
             raise reject(attributes, why)
 

@@ -1,9 +1,9 @@
-"""Admission plugins for volumes and volume claims.
+"""Admission plugins for PersistentVolumes (PVs) and PersistentVolumeClaims (PVCs).
 
-StorageObjectInUseProtection  volumes and claims get a finalizer, so that none is removed while it is in use
-PersistentVolumeClaimResize   a claim can grow only if it is bound and its storage class allows it
+StorageObjectInUseProtection  PVs and PVCs get a finalizer, so that none is removed while it is in use
+PersistentVolumeClaimResize   a PVC can be expanded only if it is bound and its StorageClass allows it
 
-Texts and rules: Kubernetes, plugin/pkg/admission/storage.
+Upstream: plugin/pkg/admission/storage.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""ValidatingAdmissionPolicy: expressions in CEL check requests. Failures reject requests, or cause warnings or audit annotations.
+"""ValidatingAdmissionPolicy admission plugin: CEL expressions validate requests.
 
-Texts and rules: Kubernetes, apiserver/pkg/admission/plugin/policy/validating.
+A failure denies the request, or causes a warning or an audit annotation. Upstream:
+apiserver/pkg/admission/plugin/policy/validating.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.admission.matching import ConditionError, within_limits
-from apiserver.server.admission.policies import Case, Policies, Policy, see, with_variables
+from apiserver.server.admission.matching import MatchConditionError, within_limits
+from apiserver.server.admission.policies import AdmissionPolicy, Case, Policies, build_activation, with_variables
 
 OUT_OF_BUDGET = "validation failed due to running out of cost budget, no further validation rules will be run"
 MAX_MESSAGE = 5 * 1024
@@ -26,7 +27,7 @@ FAILURES = "validation.policy.admission.k8s.io/validation_failure"
 _CODES = {"Unauthorized": 401, "Forbidden": 403, "RequestEntityTooLarge": 413, "Invalid": 422}
 
 
-class Failure(NamedTuple):
+class ValidationFailure(NamedTuple):
     """A failed validation. at: its index in the policy. is_certain: rejects the request whatever the binding's actions are."""
 
     message: str
@@ -35,10 +36,10 @@ class Failure(NamedTuple):
     is_certain: bool = False
 
 
-class Judgement(NamedTuple):
+class PolicyResult(NamedTuple):
     """The result of a policy. notes: its audit annotations, by key."""
 
-    failures: list[Failure]
+    failures: list[ValidationFailure]
     notes: dict[str, str]
 
 
@@ -56,8 +57,8 @@ class ValidatingPolicies(Policies):
         for case in await self.find_cases(attributes):
             policy, binding = case.policy, case.binding
             if case.version not in shown and not case.error:
-                shown[case.version] = await see(attributes, case.version, self._decide)
-            judgement = await _judge(case, shown.get(case.version, {}))
+                shown[case.version] = await build_activation(attributes, case.version, self._decide)
+            judgement = await _evaluate_case(case, shown.get(case.version, {}))
             for key, value in judgement.notes.items():
                 values = notes.setdefault(f"{policy.name}/{key}", [])
                 values += [] if value in values else [value]
@@ -83,18 +84,18 @@ class ValidatingPolicies(Policies):
             raise _denial(attributes, denials)
 
 
-async def _judge(case: Case, shown: Object) -> Judgement:
-    """shown: the variables that all expressions have."""
+async def _evaluate_case(case: Case, shown: Object) -> PolicyResult:
+    """Evaluates one policy and binding. `shown` has the CEL variables that every expression can use."""
     policy = case.policy
     if case.error:
-        return Judgement([] if policy.may_fail else [Failure(case.error, is_certain=True)], {})
+        return PolicyResult([] if policy.may_fail else [ValidationFailure(case.error, is_certain=True)], {})
     data = {**shown, "params": case.params}
     try:
         if not await policy.conditions.hold(data):
-            return Judgement([], {})
-    except ConditionError as error:
-        return Judgement([] if policy.may_fail else [Failure(str(error))], {})
-    return await within_limits(partial(judge, policy, data))
+            return PolicyResult([], {})
+    except MatchConditionError as error:
+        return PolicyResult([] if policy.may_fail else [ValidationFailure(str(error))], {})
+    return await within_limits(partial(evaluate_policy, policy, data))
 
 
 def _denial(attributes: Attributes, denials: list[tuple[str, str]]) -> StatusError:
@@ -105,33 +106,33 @@ def _denial(attributes: Attributes, denials: list[tuple[str, str]]) -> StatusErr
     return error
 
 
-def judge(policy: Policy, data: Object, budget: Any) -> Judgement:
+def evaluate_policy(policy: AdmissionPolicy, data: Object, budget: Any) -> PolicyResult:
     """Evaluates the validations and audit annotations of a policy. data: the variables of its expressions."""
     seen = with_variables(policy, data, budget)
-    failures: list[Failure] = []
+    failures: list[ValidationFailure] = []
     for index, rule in enumerate(policy.spec.get("validations") or ()):
         text = rule["expression"]
         holds, problem = _evaluate(policy, text, seen, budget)
         if budget.left < 0:
-            return Judgement([] if policy.may_fail else [Failure(OUT_OF_BUDGET)], {})
+            return PolicyResult([] if policy.may_fail else [ValidationFailure(OUT_OF_BUDGET)], {})
         if problem:
-            failures += [] if policy.may_fail else [Failure(problem, at=index)]
+            failures += [] if policy.may_fail else [ValidationFailure(problem, at=index)]
         elif holds is not True:
             said = _message(policy, rule, seen, budget) or (rule.get("message") or "").strip()
             failures.append(
-                Failure(said or f"failed expression: {text.strip()}", rule.get("reason") or "Invalid", index)
+                ValidationFailure(said or f"failed expression: {text.strip()}", rule.get("reason") or "Invalid", index)
             )
     notes: dict[str, str] = {}
     for annotation in policy.spec.get("auditAnnotations") or ():
         value, problem = _evaluate(policy, annotation["valueExpression"], seen, budget)
         if problem:
-            failures += [] if policy.may_fail else [Failure(problem, is_certain=True)]
+            failures += [] if policy.may_fail else [ValidationFailure(problem, is_certain=True)]
         elif isinstance(value, str) and value.strip():
             notes[annotation["key"]] = value.strip()[:MAX_ANNOTATION]
-    return Judgement(failures, notes)
+    return PolicyResult(failures, notes)
 
 
-def _evaluate(policy: Policy, text: str, data: Object, budget: Any) -> tuple[Any, str]:
+def _evaluate(policy: AdmissionPolicy, text: str, data: Object, budget: Any) -> tuple[Any, str]:
     """Returns (the value, "") or (None, the error)."""
     from apiserver.objects.meta.cel import CostError
 
@@ -141,7 +142,7 @@ def _evaluate(policy: Policy, text: str, data: Object, budget: Any) -> tuple[Any
         return None, f"expression '{text}' resulted in error: {error}"
 
 
-def _message(policy: Policy, rule: Object, data: Object, budget: Any) -> str:
+def _message(policy: AdmissionPolicy, rule: Object, data: Object, budget: Any) -> str:
     """The value of the messageExpression, or "" if it is missing or not a valid message."""
     text = rule.get("messageExpression") or ""
     said, _ = _evaluate(policy, text, data, budget) if text.strip() else ("", "")

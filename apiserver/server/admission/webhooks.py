@@ -1,12 +1,12 @@
-"""MutatingAdmissionWebhook and ValidatingAdmissionWebhook: other servers change or reject objects before they are stored.
+"""MutatingAdmissionWebhook and ValidatingAdmissionWebhook: webhooks mutate or deny objects before they are stored.
 
-    mutating     called one after the other, in the order of their configurations' names. If one changes the object, the plugins
+    mutating     called serially, in the order of their configurations' names. If one changes the object, the plugins
                  of this server run again, and so do the earlier webhooks whose reinvocationPolicy is IfNeeded
-    validating   called all at once, after the last change of the object
+    validating   called in parallel, after the last change of the object
 
-The failurePolicy of a webhook determines what happens if it cannot be reached, or its answer is invalid.
+The failurePolicy of a webhook determines what happens if it cannot be reached, or its response is invalid.
 
-Texts and rules: Kubernetes, apiserver/pkg/admission/plugin/webhook.
+Upstream: apiserver/pkg/admission/plugin/webhook.
 """
 
 from __future__ import annotations
@@ -23,33 +23,33 @@ from apiserver.server.admission.chain import (
     CREATE,
     DELETE,
     UPDATE,
-    Again,
     Attributes,
     Plugin,
     PluginStep,
+    Reinvoke,
     reject,
 )
-from apiserver.server.admission.matching import ConditionError, Conditions, Matcher, objects_in
+from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError, objects_in
 from apiserver.server.admission.mutating import Reinvocation, replace, run_reinvocable
-from apiserver.server.admission.policies import Decide, VersionsOf, see
+from apiserver.server.admission.policies import Decide, VersionsOf, build_activation
 from apiserver.server.admission.reviews import (
     VERSIONS,
-    AnswerError,
     ReviewResponse,
+    WebhookResponseError,
     apply_patch,
     build_request,
     build_review,
     denial,
-    read_answer,
+    read_response,
     show,
 )
 
 Call = Callable[[Object, Object, float], Awaitable[object]]
-"""(clientConfig, AdmissionReview, timeout in seconds) → the decoded body of the answer. Raises CallError."""
+"""(clientConfig, AdmissionReview, timeout in seconds) → the decoded body of the response. Raises CallError."""
 
 
 class CallError(Exception):
-    """A webhook could not be called. The message is that of a client in Go."""
+    """A webhook could not be called. The message is the one that a Go client would give."""
 
 
 class Webhook:
@@ -60,7 +60,7 @@ class Webhook:
         self.name: str = source["name"]
         self.key = (configuration["metadata"]["name"], self.name)
         self.is_reinvoked = source.get("reinvocationPolicy") == "IfNeeded"
-        self.matcher = Matcher(source)
+        self.matcher = AdmissionMatcher(source)
         self._decide = decide
         self._conditions = Conditions(source["matchConditions"]) if source.get("matchConditions") else None
         self._client: Object = source["clientConfig"]
@@ -72,7 +72,7 @@ class Webhook:
     async def ask(
         self, call: Call, attributes: Attributes, *, may_patch: bool
     ) -> tuple[Resource, ReviewResponse] | None:
-        """Calls the webhook. Returns its answer, and the version in which the object was sent to it.
+        """Calls the webhook. Returns its response, and the version in which the object was sent to it.
 
         Returns None if the request does not match, or a failure is ignored. Raises the error for the client if the webhook denies
         the request, or a failure is not ignored.
@@ -87,36 +87,40 @@ class Webhook:
         try:
             review = build_review(build_request(attributes, version, uid), self._review_version, obj, old)
             said = await call(self._client, review, self._timeout_s)
-            answer = read_answer(said, uid, self._review_version, may_patch=may_patch)
-        except (CallError, AnswerError) as error:
+            response = read_response(said, uid, self._review_version, may_patch=may_patch)
+        except (CallError, WebhookResponseError) as error:
             if self._may_fail:
                 return None
             what = "failed to call webhook" if isinstance(error, CallError) else "received invalid webhook response"
             raise internal_error(f'failed calling webhook "{self.name}": {what}: {error}') from None
-        self._note(attributes, answer)
-        if not answer.allowed:
-            raise denial(self.name, answer.result)
-        return version, answer
+        self._note(attributes, response)
+        if not response.allowed:
+            raise denial(self.name, response.result)
+        return version, response
 
     async def _is_wanted(self, attributes: Attributes, version: Resource) -> bool:
         if self._conditions is None:
             return True
         try:
-            return await self._conditions.hold(await see(attributes, version, self._decide))
-        except ConditionError as error:
+            return await self._conditions.hold(await build_activation(attributes, version, self._decide))
+        except MatchConditionError as error:
             if self._may_fail:
                 return False
             raise reject(attributes, str(error)) from None
 
-    def _note(self, attributes: Attributes, answer: ReviewResponse) -> None:
-        for text in answer.warnings:
+    def _note(self, attributes: Attributes, response: ReviewResponse) -> None:
+        for text in response.warnings:
             attributes.options.warn(text)
         if attributes.options.annotations is not None:
-            attributes.options.annotations.update({f"{self.name}/{key}": value for key, value in answer.notes.items()})
+            attributes.options.annotations.update(
+                {f"{self.name}/{key}": value for key, value in response.notes.items()}
+            )
 
 
 class Webhooks:
-    """All mutating webhooks, or all validating ones. versions_of: see `Objects`. decide: the server's authorizer."""
+    """All mutating webhooks, or all validating ones. `versions_of` is that of `ObjectLister`; `decide` is the
+    authorizer.
+    """
 
     def __init__(self, call: Call, versions_of: VersionsOf, decide: Decide) -> None:
         self._call = call
@@ -145,25 +149,25 @@ class Webhooks:
 
     # ---- mutating ----
 
-    async def mutate(self, attributes: Attributes) -> Again:
+    async def mutate(self, attributes: Attributes) -> Reinvoke:
         return await run_reinvocable(self._mutate, attributes)
 
     async def _mutate(
         self, attributes: Attributes, is_wanted: Callable[[object], bool], reinvocation: Reinvocation
     ) -> None:
         for webhook in self._webhooks:
-            answered = await webhook.ask(self._call, attributes, may_patch=True) if is_wanted(webhook.key) else None
-            if answered is not None:
-                is_changed = await _patch(webhook.name, attributes, *answered)
+            result = await webhook.ask(self._call, attributes, may_patch=True) if is_wanted(webhook.key) else None
+            if result is not None:
+                is_changed = await _patch(webhook.name, attributes, *result)
                 reinvocation.note(webhook.key, webhook.is_reinvoked, is_changed)
 
 
-async def _patch(webhook: str, attributes: Attributes, version: Resource, answer: ReviewResponse) -> bool:
-    """Applies the patch in a webhook's answer. Returns whether it has changed the object."""
-    if not answer.patch:
+async def _patch(webhook: str, attributes: Attributes, version: Resource, response: ReviewResponse) -> bool:
+    """Applies the patch in a webhook's response. Returns whether it has changed the object."""
+    if not response.patch:
         return False
     shown = show(attributes, (await objects_in(version, attributes))[0], version)
-    patched = apply_patch(webhook, shown, answer.patch)
+    patched = apply_patch(webhook, shown, response.patch)
     if patched == shown:
         return False
     await replace(attributes, version, patched)

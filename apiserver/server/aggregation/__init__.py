@@ -1,8 +1,10 @@
-"""API aggregation: requests for a group version go to the API server behind the Service that its APIService names.
+"""The aggregation layer: proxies requests to the extension API server that an APIService names.
 
-aggregator     passes requests on
-availability   checks whether such a server can be used
-documents      adds the resources of these servers to discovery and OpenAPI
+aggregator     proxies requests
+availability   checks whether an extension server is available
+documents      merges the resources of extension servers into discovery and OpenAPI
+
+Upstream: kube-aggregator.
 """
 
-from apiserver.server.aggregation.aggregator import Aggregator
+from apiserver.server.aggregation.aggregator import ApiAggregator

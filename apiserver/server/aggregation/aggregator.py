@@ -1,11 +1,11 @@
-"""Passes requests for some group versions on to the servers that APIServices name.
+"""The aggregator: proxies requests for a group version to the extension API server that its APIService names.
 
-    APIService with a Service ─► every CHECK_S: does its server answer? ─► condition Available, discovery, OpenAPI
+    APIService with a Service ─► every CHECK_S: is its server up? ─► condition Available, discovery, OpenAPI
     request below /apis/G/V   ─► authorized here ─► the server behind the Service
 
-Requests for a group version that this server has itself are never passed on. The other server gets the user in the headers
+Requests for a group version that this server serves itself are never proxied. The other server gets the user in the headers
 X-Remote-User, -Group, -Uid and -Extra-*, and trusts them because of this server's client certificate.
-Source of the rules and texts: Kubernetes kube-aggregator, pkg/apiserver/handler_proxy.go.
+Upstream: kube-aggregator, pkg/apiserver/handler_proxy.go.
 """
 
 from __future__ import annotations
@@ -37,20 +37,20 @@ from apiserver.server.auth import User
 from apiserver.server.http import Request, Response, Serve, object_response, openapi_v2_response, text_response
 from apiserver.server.registry import Registry, Write, edited
 from apiserver.server.upstreams import ServiceAddresses, tls_context
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 
 GROUP = "apiregistration.k8s.io"
 CHECK_S = 10.0
-"""Pause between two checks of an available server."""
+"""The interval between checks of an available server."""
 RETRY_S = 0.5
-"""Pause between two checks of an unavailable server."""
+"""The interval between checks of an unavailable server."""
 FIRST = 1 << 31
 """The priority of the group apiregistration.k8s.io, which has no APIService itself: above all others."""
 _JSON = "application/json"
 _UNCLEAR = re.compile(r"//|/\.\.?(/|$)")
-"""Parts of paths that servers read differently: the other server might not see the resource that was authorized here."""
+"""Path segments that servers interpret differently: the backend might not see the resource that was authorized here."""
 _HEADER_CHARS = "!#$&'*+^`|"
 
 
@@ -81,8 +81,8 @@ class _Remote:
         )
 
 
-class Aggregator:
-    """Passes requests on to the servers of APIServices. certificate: the client certificate, with its key, in PEM; b"": none."""
+class ApiAggregator:
+    """Proxies requests to extension API servers. `certificate` is the client certificate and key in PEM, or b""."""
 
     def __init__(self, registry: Registry, addresses: ServiceAddresses, certificate: bytes) -> None:
         self._registry = registry
@@ -94,7 +94,7 @@ class Aggregator:
         self._joined_parts: list[object] = []
 
     async def stop(self) -> None:
-        await end_tasks(remote.task for remote in self._remotes.values() if remote.task is not None)
+        await cancel_tasks(remote.task for remote in self._remotes.values() if remote.task is not None)
 
     # ---- APIServices ----
 
@@ -184,8 +184,10 @@ class Aggregator:
 
     # ---- requests ----
 
-    async def answer(self, request: Request, own: Serve) -> Response | None:
-        """Responds to a request for no resource of this server. Returns None if `own`, the handler of its documents, has to."""
+    async def serve(self, request: Request, own: Serve) -> Response | None:
+        """Serves a request for no resource of this server. Returns None if `own`, the handler of its documents, must
+        serve it.
+        """
         extensions = [remote.describe() for remote in self._remotes.values() if not self._serves(remote.spec)]
         if not extensions:
             return None
@@ -206,7 +208,7 @@ class Aggregator:
                 return openapi_v2_response(request, await self._join_openapi(own, extensions))
             case ["apis", group, version, *_] | ["openapi", "v3", "apis", group, version]:
                 remote = self._remotes.get(f"{version}.{group}")
-                return None if remote is None else await self._pass_on(request, remote)
+                return None if remote is None else await self._proxy(request, remote)
         return None
 
     async def _list_groups(self, own: Serve, extensions: list[Extension]) -> Object:
@@ -223,7 +225,7 @@ class Aggregator:
         assert self._joined is not None
         return self._joined
 
-    async def _pass_on(self, request: Request, remote: _Remote) -> Response:
+    async def _proxy(self, request: Request, remote: _Remote) -> Response:
         if _UNCLEAR.search(request.path) or "#" in request.url:
             raise no_such_resource()
         if remote.availability is None or not remote.availability.is_available:
@@ -233,7 +235,7 @@ class Aggregator:
             upstream = await self._addresses.resolve(service["namespace"], service["name"], service.get("port", 443))
         except StatusError:
             return text_response("service unavailable\n", 503)
-        from apiserver.server.http import forward  # here, because aiohttp takes 0.2 s to load
+        from apiserver.server.http import forward  # imported lazily, because aiohttp takes 0.2 s to load
 
         return await forward(request, upstream, request.url, _name_user(request.user), remote.tls)
 
@@ -248,7 +250,7 @@ async def _read(own: Serve, path: str, accept: str = _JSON) -> Object:
 
 
 def _name_user(user: User) -> list[tuple[str, str]]:
-    """The headers that name the user to another server."""
+    """The front-proxy headers that identify the user to an extension server."""
     headers = [("X-Remote-User", user.name), *(("X-Remote-Group", group) for group in user.groups)]
     if user.uid:
         headers.append(("X-Remote-Uid", user.uid))

@@ -1,6 +1,6 @@
 """Checks whether an aggregated API server is available: it must respond to discovery of its group version.
 
-Source of the reasons and texts: Kubernetes kube-aggregator, pkg/controllers/status/remote.
+Upstream: kube-aggregator, pkg/controllers/status/remote.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from apiserver.server.aggregation.documents import read_resources
 from apiserver.server.registry import Registry
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session
 
-ANSWER_S = 5.0
+TIMEOUT_S = 5.0
 CHECKER = {"X-Remote-User": "system:kube-aggregator", "X-Remote-Group": "system:masters", "Accept": "application/json"}
 
 
@@ -55,13 +55,13 @@ async def check(registry: Registry, addresses: ServiceAddresses, spec: Object, t
 
 
 async def read_json(upstream: Upstream, path: str, tls: SSLContext) -> Any:
-    """GET as an administrator. Returns None for a response that is not JSON. Raises ConnectionError, with the text of Go."""
-    import aiohttp  # here, because it takes 0.2 s to load
+    """GET as an administrator. Returns None for a response that is not JSON. Raises ConnectionError, with Go's error message."""
+    import aiohttp  # imported lazily, because it takes 0.2 s to load
 
     url = f"{upstream.url}{path}"
     try:
         async with (
-            asyncio.timeout(ANSWER_S),
+            asyncio.timeout(TIMEOUT_S),
             open_session(upstream, tls) as session,
             session.get(url, headers=CHECKER, allow_redirects=False) as response,
         ):

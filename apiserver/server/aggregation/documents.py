@@ -1,7 +1,7 @@
-"""Adds the resources of aggregated API servers to discovery and OpenAPI documents. Pure functions, which return new documents.
+"""Pure functions that merge the resources of aggregated API servers into discovery and OpenAPI documents.
 
 A group version whose server is unavailable stays in the documents, so that clients can report it as missing.
-Source of the rules: Kubernetes kube-aggregator, pkg/apiserver (handler_apis.go, handler_discovery.go).
+Upstream: kube-aggregator, pkg/apiserver (handler_apis.go, handler_discovery.go).
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ def add_openapi_index(document: Object, extensions: Iterable[Extension]) -> Obje
 
 
 def add_openapi(document: Object, extensions: Iterable[Extension]) -> Object:
-    """Adds other servers to an OpenAPI v2 document. Of two definitions with the same name, this server's is kept."""
+    """Adds other servers to an OpenAPI v2 document. Of two CRDs with the same name, this server's is kept."""
     paths, definitions = dict(document["paths"]), dict(document["definitions"])
     for each in extensions:
         own = f"/apis/{each.group}/{each.version}/"

@@ -1,8 +1,8 @@
-"""Allocates the cluster addresses and node ports of services.
+"""Allocates the cluster IPs and node ports of Services.
 
-services            reserves both before a service is stored, and releases what it no longer uses
-cluster_addresses   one IPAddress object for each address in use
-node_ports          a bitmap in the store of the ports in use
+services      reserves both before a Service is stored, and releases what it no longer uses
+cluster_ips   one IPAddress object for each IP in use
+node_ports    a bitmap of the ports in use, kept in the store
 """
 
 from apiserver.server.allocation.services import ServiceAllocator, ServiceRanges

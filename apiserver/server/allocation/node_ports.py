@@ -1,9 +1,9 @@
-"""Allocates node ports, each to one service, with a bitmap in the store.
+"""The node port allocator for Services, backed by a bitmap in the store.
 
 The bitmap is a RangeAllocation at /registry/ranges/servicenodeports, as in Kubernetes: one bit for each port of the range. A
 server replaces it only if it has not changed since the server read it, so no port is given to two services. All ports of a
-service are allocated by one write. Each write has a new uid, by which a server recognizes its own write if the store answers with
-an error.
+service are allocated by one write. Each write has a new uid, by which a server recognizes its own write if the store responds
+with an error.
 
 Ports that a server allocated before it crashed stay allocated: a range has thousands of ports.
 """
@@ -40,7 +40,7 @@ class PortTakenError(Exception):
         self.port = port
 
 
-class NodePorts:
+class NodePortAllocator:
     def __init__(self, kv: Client, ports: range, find_used: FindUsed) -> None:
         self._kv = kv
         self.ports = ports
@@ -56,7 +56,7 @@ class NodePorts:
     async def allocate(self, wanted: Iterable[int], count: int, seed: str) -> list[int]:
         """Allocates the `wanted` ports and `count` free ones. Returns the free ones. Raises PortTakenError, 500 for a full range.
 
-        seed: text that determines where in the range the search for free ports starts.
+        seed: a string that determines where in the range the search for free ports starts.
         """
         wanted = tuple(dict.fromkeys(wanted))
         for port in wanted:

@@ -1,4 +1,4 @@
-"""Reserves cluster addresses and node ports for a service before it is stored.
+"""Reserves cluster IPs and node ports for a Service before it is stored.
 
     reserve ─▶ validate, admit, store ─▶ stored       releases the addresses and ports that the service no longer uses
                           │
@@ -7,7 +7,7 @@
 
 If a server crashes before it releases addresses, `repair` releases them at the next start.
 
-Source of the rules: Kubernetes, pkg/registry/core/service/storage/alloc.go.
+Upstream: pkg/registry/core/service/storage/alloc.go.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from apiserver.objects.kinds.core.service_update import (
 from apiserver.objects.meta import Object
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.placement import HEADLESS
-from apiserver.server.allocation.cluster_addresses import (
+from apiserver.server.allocation.cluster_ips import (
     AddressTakenError,
-    ClusterAddresses,
+    ClusterIpAllocator,
     Network,
     ip_version,
 )
-from apiserver.server.allocation.node_ports import NodePorts, PortTakenError
+from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
 from apiserver.server.registry import Registry, Reservation
 from apiserver.server.storage import UNCERTAIN_ERRORS
 from kvcluster.client import Client
@@ -46,7 +46,7 @@ DRY_RUN_PORT = 32769
 
 
 class ServiceRanges(NamedTuple):
-    """The cluster addresses and node ports for services.
+    """The cluster IPs and node ports for services.
 
     networks: one for each IP version, the default one first. node_ports: the first and the last.
     """
@@ -81,9 +81,9 @@ class ServiceAllocator:
     def __init__(self, registry: Registry, kv: Client, ranges: ServiceRanges) -> None:
         """Raises ValueError for invalid ranges."""
         self._registry = registry
-        self._addresses = ClusterAddresses(registry, ranges.parsed())
+        self._addresses = ClusterIpAllocator(registry, ranges.parsed())
         first, last = ranges.node_ports
-        self._ports = NodePorts(kv, range(first, last + 1), self._find_used_ports)
+        self._ports = NodePortAllocator(kv, range(first, last + 1), self._find_used_ports)
 
     @asynccontextmanager
     async def reserve(self, service: Object, old: Object | None, dry_run: bool) -> AsyncIterator[Reservation]:
@@ -111,7 +111,7 @@ class ServiceAllocator:
         await self.release_parts(_addresses(spec), _port_numbers(spec), revision)
 
     async def release_parts(self, addresses: Iterable[str], ports: Iterable[int], revision: int = 0) -> None:
-        """revision: an address that was allocated after it belongs to another service, and is not released."""
+        """Releases IPs and ports. An IP that was allocated after `revision` belongs to another Service, and is kept."""
         for address in addresses:
             await self._addresses.release(address, revision)
         await self._ports.release(ports)
@@ -130,7 +130,7 @@ class ServiceAllocator:
     # ---- addresses ----
 
     async def _reserve_addresses(self, service: Object, before: Object, reservation: _Reservation) -> None:
-        """before: the spec of the stored service, or {}."""
+        """Reserves the cluster IPs. `before` is the spec of the stored Service, or {}."""
         spec, had = service["spec"], _addresses(before)
         if spec.get("type") == EXTERNAL_NAME:
             reservation.unused_addresses = had
@@ -203,7 +203,7 @@ class ServiceAllocator:
         spec["ipFamilies"], spec["ipFamilyPolicy"] = families, policy or "RequireDualStack"
 
     async def _allocate_address(self, service: Object, text: str, reservation: _Reservation) -> None:
-        """Allocates a requested address. Leaves invalid text to validation."""
+        """Allocates a requested address. Leaves an invalid one to validation."""
         if not ip_version(text):
             return
         try:
@@ -261,7 +261,7 @@ def _is_headless(spec: Object) -> bool:
 
 
 def _addresses(spec: Object) -> list[str]:
-    """The cluster addresses of a service."""
+    """The cluster IPs of a service."""
     return [address for address in addresses_of(spec) if address and address != HEADLESS]
 
 

@@ -1,8 +1,7 @@
-"""Authentication, authorization and the administrator's credentials, as configured."""
+"""Builds the authenticator, the authorizer and the administrator's credentials from the configuration."""
 
 from __future__ import annotations
 
-import ipaddress
 import json
 import secrets
 from collections.abc import Iterator
@@ -16,16 +15,16 @@ from apiserver.server.assembly.identity import (
     KUBELET_CLIENT_NAME,
     PROXY_NAME,
     Credentials,
-    Identity,
+    ServerIdentity,
 )
-from apiserver.server.assembly.initial_objects import InitialObject, Place, initial_roles
-from apiserver.server.assembly.joining import joining_objects
+from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwork, initial_roles
+from apiserver.server.assembly.kubeadm_join import joining_objects
 from apiserver.server.auth import (
     ALWAYS_ALLOW,
+    AuthChain,
     Authenticator,
     BootstrapTokens,
     FrontProxies,
-    Gate,
     ProxyHeaders,
     ServiceAccountTokens,
     SigningKeys,
@@ -34,12 +33,13 @@ from apiserver.server.auth import (
 )
 from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.registry import Registry
+from kvcluster.process.listening import is_loopback
 from kvcluster.process.private_dir import keep_private
 from kvcluster.process.user_files import read_file
 
 
 def check_access(config: AccessConfig, host: str) -> None:
-    """Raises ValueError for settings that contradict each other, and for a server that everybody could control."""
+    """Raises ValueError for contradictory settings, and for an unprotected server on a non-loopback address."""
     unknown = [mode for mode in config.authorization_modes if mode not in MODES]
     if unknown or not config.authorization_modes:
         raise ValueError(f"authorization mode {', '.join(unknown) or '(none)'}: expected some of {', '.join(MODES)}")
@@ -53,16 +53,9 @@ def check_access(config: AccessConfig, host: str) -> None:
         raise ValueError("a service account issuer may not be empty")
     if not config.is_exposed and not is_loopback(host) and (config.is_open or not config.serves_tls):
         raise ValueError(
-            f"on {host} everybody who reaches this machine could do everything, or read the credentials of those who "
+            f"on {host} everybody who reaches this host could do everything, or read the credentials of those who "
             "may: serve TLS and authorize by RBAC (--tls --authorization-mode RBAC), or say --insecure"
         )
-
-
-def is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 class AccessControl:
@@ -109,7 +102,7 @@ class AccessControl:
             proxies=self._proxies,
             bootstrap=BootstrapTokens(registry.find_known, registry.clock.now_s) if self._joins_machines else None,
         )
-        self.gate = Gate(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
+        self.gate = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
 
     def _build_proxies(self) -> FrontProxies | None:
         config = self._config
@@ -164,13 +157,13 @@ class AccessControl:
         stored = await self._registry.store(resource).find("" if kind == "ClusterRole" else namespace, name)
         return None if stored is None else stored.obj.get("rules") or []
 
-    def initial_objects(self, place: Place, identity: Identity) -> Iterator[InitialObject]:
+    def initial_objects(self, place: ServerNetwork, identity: ServerIdentity) -> Iterator[InitialObject]:
         if self._has_roles:
             yield from initial_roles(for_machines=self._joins_machines)
         if self._joins_machines and identity.ca:
             yield from joining_objects(place, identity.ca)
 
-    def authentication_data(self, identity: Identity) -> dict[str, str]:
+    def authentication_data(self, identity: ServerIdentity) -> dict[str, str]:
         """Which client certificates the server accepts, as kube-controller-manager and extension API servers read it."""
         config = self._config
         if config.is_open:
@@ -199,7 +192,7 @@ class AccessControl:
             self._proxies.trust_clients(authority)
 
     async def start(self) -> None:
-        """Raises what the store raises."""
+        """Propagates store errors."""
         for index in self._indexes:
             await index.start()
 
@@ -207,21 +200,21 @@ class AccessControl:
         for index in self._indexes:
             await index.stop()
 
-    def credentials(self, identity: Identity) -> Credentials:
+    def credentials(self, identity: ServerIdentity) -> Credentials:
         """For the administrator's kubeconfig: a client certificate if the server can issue one, else a token."""
         if not identity.authority or self._config.client_ca_file:
             return Credentials(identity.ca, self.admin_token)
-        from kvcluster.security.pki import Pair, issue_client
+        from kvcluster.security.pki import KeyPair, issue_client
 
-        authority = Pair(identity.authority, identity.authority_key)
+        authority = KeyPair(identity.authority, identity.authority_key)
         admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, for_kubeconfig=True)
         return Credentials(identity.ca, "", admin.certificate, admin.key)
 
-    def kubelet_certificate(self, identity: Identity) -> bytes:
-        """What the server shows to kubelets, with its key, in PEM; b"" if it has no CA of its own."""
+    def kubelet_certificate(self, identity: ServerIdentity) -> bytes:
+        """The client certificate and key for kubelets, in PEM; b"" if the server has no CA of its own."""
         if not identity.authority:
             return b""
-        from kvcluster.security.pki import Pair, issue_client
+        from kvcluster.security.pki import KeyPair, issue_client
 
-        authority = Pair(identity.authority, identity.authority_key)
+        authority = KeyPair(identity.authority, identity.authority_key)
         return b"".join(issue_client(authority, KUBELET_CLIENT_NAME, ADMIN_GROUPS))

@@ -1,4 +1,4 @@
-"""Creates the objects that must exist before the first request (initial_objects.py), or updates them.
+"""Bootstrap: creates or updates the objects that must exist before the first request (initial_objects.py).
 
 They are written in a few transactions, without admission and validation: a test checks that they are valid. Several servers may
 start on one store at the same time.

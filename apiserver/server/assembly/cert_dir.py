@@ -1,10 +1,10 @@
-"""The directory of --cert-dir: certificates that the user has put there, and those that the API server generates.
+"""The certificate directory (--cert-dir): user-supplied certificates, and those that the API server generates.
 
     ca.crt, ca.key                          the cluster CA, which signs client certificates and CSRs
     apiserver.crt, apiserver.key            the serving certificate
-    front-proxy-ca.crt, front-proxy-ca.key  the CA of the certificate that aggregated API servers are shown
+    front-proxy-ca.crt, front-proxy-ca.key  the CA of the client certificate for aggregated API servers
 
-Files that are there are used, and missing ones are generated. The only file that is ever replaced is a serving certificate that
+Existing files are used, and missing ones are generated. The only file that is ever replaced is a serving certificate that
 we generated. If a CA's certificate is there without its key (kubeadm's external CA mode), or the key alone, we generate
 kvcluster-ca.crt and kvcluster-ca.key beside it.
 """
@@ -16,7 +16,7 @@ from pathlib import Path
 
 from kvcluster.process.user_files import read_file
 from kvcluster.security.pki import (
-    Pair,
+    KeyPair,
     PkiError,
     covers,
     find_pair,
@@ -41,26 +41,26 @@ class CertDir:
         """The paths of the certificate and the key of a CA. They need not exist."""
         return self._files(self._ca_name(name))
 
-    def find_ca(self, name: str = CLUSTER_CA) -> Pair | None:
+    def find_ca(self, name: str = CLUSTER_CA) -> KeyPair | None:
         return self._find(self._ca_name(name))
 
-    def ensure_ca(self, name: str = CLUSTER_CA) -> Pair:
+    def ensure_ca(self, name: str = CLUSTER_CA) -> KeyPair:
         """Returns a CA, which is generated if it is missing."""
         return self.find_ca(name) or self._write(self._ca_name(name), generate_ca(name))
 
-    def users_serving_files(self, ca: Pair) -> tuple[Path, Path] | None:
+    def users_serving_files(self, ca: KeyPair) -> tuple[Path, Path] | None:
         """The paths of the serving certificate and its key, if the user has supplied them."""
         found = self._find(SERVING)
         return None if found is None or is_generated(found, ca) else self._files(SERVING)
 
-    def ensure_serving(self, ca: Pair, names: Sequence[str]) -> Pair:
+    def ensure_serving(self, ca: KeyPair, names: Sequence[str]) -> KeyPair:
         """Returns the serving certificate. It is generated if it is missing, or if ours lacks a name or expires soon."""
         found = self._find(SERVING)
         if found is not None and (not is_generated(found, ca) or covers(found, names)):
             return found
         return self._write(SERVING, issue_serving(ca, names))
 
-    def ca_bundle(self, ca: Pair) -> bytes:
+    def ca_bundle(self, ca: KeyPair) -> bytes:
         """The certificates that clients have to trust, in PEM: the cluster CA, and those that the user has supplied."""
         certificates = [ca.certificate]
         if files := self.users_serving_files(ca):
@@ -74,7 +74,7 @@ class CertDir:
         certificate, key = self._files(name)
         return name if certificate.exists() == key.exists() else f"kvcluster-{name}"
 
-    def _find(self, name: str) -> Pair | None:
+    def _find(self, name: str) -> KeyPair | None:
         found = find_pair(self._path, name)
         if found is not None:
             try:
@@ -83,12 +83,12 @@ class CertDir:
                 raise PkiError(f"{self._path / name}.crt and {name}.key: {error}") from error
         return found
 
-    def _write(self, name: str, pair: Pair) -> Pair:
+    def _write(self, name: str, pair: KeyPair) -> KeyPair:
         self._path.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_pair(self._path, name, pair)
         return pair
 
 
-def generate_ca(name: str = CLUSTER_CA) -> Pair:
+def generate_ca(name: str = CLUSTER_CA) -> KeyPair:
     """Generates a CA with the Common Name that kubeadm gives it."""
     return make_authority("kubernetes" if name == CLUSTER_CA else name)

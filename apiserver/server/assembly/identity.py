@@ -21,7 +21,7 @@ class Credentials(NamedTuple):
         return "Credentials(…)"
 
 
-class Identity(NamedTuple):
+class ServerIdentity(NamedTuple):
     """The certificates and keys of a server, in PEM. All fields are empty without TLS."""
 
     # The CA that signed the server's certificate.
@@ -31,7 +31,7 @@ class Identity(NamedTuple):
     # The CA that the server has created, with its key; empty if the server's certificate is in a file.
     authority: bytes = b""
     authority_key: bytes = b""
-    # The certificate, with its key, that the server shows to aggregated API servers, and its CA.
+    # The front-proxy client certificate and key, for aggregated API servers, and its CA.
     proxy_ca: bytes = b""
     proxy: bytes = b""
 

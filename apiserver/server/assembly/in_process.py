@@ -1,4 +1,4 @@
-"""A transport for clients in the same process: requests go to the pipeline without a socket.
+"""The in-process transport: clients in the server's process call the request pipeline without a socket.
 
 It has the methods that apiserver.client expects of a transport.
 """
@@ -30,7 +30,7 @@ from kvcluster.errors import WrongLoopError
 Pairs = Iterable[tuple[str, str]]
 
 
-class InProcessAnswer(NamedTuple):
+class InProcessResponse(NamedTuple):
     status: int
     headers: dict[str, str]
     body: bytes
@@ -124,14 +124,14 @@ class InProcessTransport:
             del self._limits[limit]
 
     def _sweep(self) -> None:
-        """Ends requests whose time is over."""
+        """Times out the requests that are past their deadline."""
         for limit in [each for each in self._limits if each.expires_s <= self.loop.time()]:
             limit.expire()
         self._sweeper = self.loop.call_later(SWEEP_S, self._sweep) if self._limits else None
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
-    ) -> InProcessAnswer:
+    ) -> InProcessResponse:
         """Raises ServerUnreachableError if the response is cut."""
         response = await self._handle(method, path, query, headers, body)
         if response.stream is not None:
@@ -139,7 +139,7 @@ class InProcessTransport:
         headers_out = dict(response.headers)
         if response.warnings:
             headers_out["Warning"] = ", ".join(warning_values(response.warnings))
-        return InProcessAnswer(response.status, headers_out, response.whole_body)
+        return InProcessResponse(response.status, headers_out, response.whole_body)
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> InProcessStream:
         query = tuple(query)

@@ -1,9 +1,9 @@
 """The objects that must exist before the first request, as Kubernetes 1.36 creates them.
 
-namespaces and their default accounts    so that a server without controllers can run pods in them
+namespaces and their ServiceAccounts     so that a server without controllers can run pods in them
 priority classes, ServiceCIDR            as kube-apiserver creates them
 endpoints and slice default/kubernetes   the address of this server; bootstrap.py creates the Service
-ConfigMaps in kube-system                which client certificates the server accepts; since when the use of old tokens is tracked
+ConfigMaps in kube-system                which client certificates the server accepts; legacy token tracking
 roles and their bindings                 with RBAC
 """
 
@@ -31,8 +31,8 @@ PRIORITIES = (
 )
 
 
-class Place(NamedTuple):
-    """Where the server is reached, and the networks of services."""
+class ServerNetwork(NamedTuple):
+    """The server's address, and the Service CIDRs."""
 
     host: str
     port: int
@@ -67,7 +67,7 @@ class InitialObject(NamedTuple):
     update: Callable[[Object, Object], Object | None] | None = None
 
 
-def initial_objects(place: Place, authentication: Mapping[str, str], now: str) -> Iterator[InitialObject]:
+def initial_objects(place: ServerNetwork, authentication: Mapping[str, str], now: str) -> Iterator[InitialObject]:
     """All initial objects except roles and the Service. authentication: see AccessControl.authentication_data."""
     for name in NAMESPACES:
         yield InitialObject("", "namespaces", {"metadata": {"name": name}})
@@ -87,7 +87,7 @@ def initial_objects(place: Place, authentication: Mapping[str, str], now: str) -
 
 
 def initial_roles(*, for_machines: bool) -> Iterator[InitialObject]:
-    """for_machines: whether machines may join."""
+    """The default RBAC objects. `for_machines` adds those that let nodes join with kubeadm."""
     for obj in build_bootstrap_policy(for_machines=for_machines):
         yield InitialObject("rbac.authorization.k8s.io", f"{obj['kind'].lower()}s", obj, reconcile)
 
@@ -99,7 +99,7 @@ def merge(wanted: Object, found: Object) -> Object | None:
 
 
 def _merge_slice(wanted: Object, found: Object) -> Object | None:
-    """A slice with addresses of another family belongs to another server."""
+    """An EndpointSlice of another IP family belongs to another server."""
     return merge(wanted, found) if found.get("addressType") == wanted["addressType"] else None
 
 
@@ -111,7 +111,7 @@ def _config_map(name: str, data: Mapping[str, str]) -> Object:
     return {"metadata": {"name": name, "namespace": "kube-system"}, "data": dict(data)}
 
 
-def _service_cidr(place: Place, now: str) -> Object:
+def _service_cidr(place: ServerNetwork, now: str) -> Object:
     ready = {
         "type": "Ready", "status": "True", "lastTransitionTime": now, "reason": "",
         "message": "Kubernetes default Service CIDR is ready",
@@ -120,7 +120,7 @@ def _service_cidr(place: Place, now: str) -> Object:
     return {"metadata": {"name": "kubernetes"}, "spec": spec, "status": {"conditions": [ready]}}
 
 
-def kubernetes_service(place: Place) -> InitialObject:
+def kubernetes_service(place: ServerNetwork) -> InitialObject:
     labels = {"component": "apiserver", "provider": "kubernetes"}
     port = {
         "name": place.port_name, "port": place.service_port, "protocol": "TCP", "targetPort": place.port,
@@ -130,7 +130,7 @@ def kubernetes_service(place: Place) -> InitialObject:
     return InitialObject("", "services", {"metadata": metadata, "spec": spec}, _merge_ports)
 
 
-def _endpoints(place: Place) -> Object:
+def _endpoints(place: ServerNetwork) -> Object:
     labels = {"endpointslice.kubernetes.io/skip-mirror": "true"}
     port = {"name": place.port_name, "port": place.port, "protocol": "TCP"}
     subset = {"addresses": [{"ip": place.host}], "ports": [port]}
@@ -138,7 +138,7 @@ def _endpoints(place: Place) -> Object:
     return {"metadata": metadata, "subsets": [subset]}
 
 
-def _endpoint_slice(place: Place) -> Object:
+def _endpoint_slice(place: ServerNetwork) -> Object:
     labels = {"kubernetes.io/service-name": "kubernetes"}
     return {
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},

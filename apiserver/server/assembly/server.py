@@ -1,4 +1,4 @@
-"""The API server: connects the registry, access control, the HTTP server, custom resources and compaction.
+"""ApiServer: wires together the registry, access control, the HTTP server, custom resources and compaction.
 
 start: bind ─▶ bootstrap ─▶ list ─▶ serve            stop: watches end ─▶ sockets close ─▶ caches stop
 """
@@ -17,14 +17,14 @@ from apiserver.errors import service_unavailable
 from apiserver.objects.kinds import METRICS, Catalog, catalog
 from apiserver.objects.meta import format_time
 from apiserver.server.admission import IGNORED_OBJECTS, NODE_RESTRICTION, PLUGINS, without
-from apiserver.server.aggregation import Aggregator
+from apiserver.server.aggregation import ApiAggregator
 from apiserver.server.allocation import ServiceAllocator, ServiceRanges
 from apiserver.server.assembly.access_control import AccessControl, check_access
 from apiserver.server.assembly.bootstrap import bootstrap
-from apiserver.server.assembly.identity import Credentials, Identity
+from apiserver.server.assembly.identity import Credentials, ServerIdentity
 from apiserver.server.assembly.in_process import InProcessTransport
-from apiserver.server.assembly.initial_objects import Place, initial_objects, kubernetes_service
-from apiserver.server.assembly.renewals import renew_leases
+from apiserver.server.assembly.initial_objects import ServerNetwork, initial_objects, kubernetes_service
+from apiserver.server.assembly.lease_renewals import renew_leases
 from apiserver.server.auth import LOOPBACK_USER, User, issue_for_secret
 from apiserver.server.configuration import (
     API_SERVICES,
@@ -42,11 +42,11 @@ from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client
 from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import listen_tcp, serve_tcp
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 from kvcluster.timing.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
-    from apiserver.server.audit import Auditor, Policy
+    from apiserver.server.audit import Auditor, AuditPolicy
     from apiserver.server.http import HttpServer
 
 log = logging.getLogger(__name__)
@@ -55,14 +55,16 @@ SHUTDOWN_S = 0.5
 STORE_CHECK_S = 2.0
 CONTROL_PATH = "/kvcluster/"
 WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
-"""If the server listens on all addresses, the address by which this machine reaches it."""
+"""The address by which local clients reach a server that listens on all interfaces."""
 HANDSHAKE_S = 10.0
 CERTIFICATE_CHECK_S = 10.0
-"""Pause between two checks whether the serving certificate was replaced."""
+"""The interval between checks for a rotated serving certificate."""
 
 
 class ApiServer:
-    """An API server. kv: a client of the store, which the caller closes. Raises ValueError and OSError for wrong settings."""
+    """An API server. `kv` is a client of the store, which the caller closes. Raises ValueError or OSError for bad
+    settings.
+    """
 
     def __init__(
         self, config: ApiServerConfig, kv: Client, clock: Clock | None = None, *, kinds: Catalog = catalog
@@ -92,12 +94,12 @@ class ApiServer:
         if "Node" not in config.access.authorization_modes:
             disabled.add(NODE_RESTRICTION.name)
         self.registry.extend(without(chain, disabled), allocators, empty.lacks)
-        self._identity = Identity()
+        self._identity = ServerIdentity()
         self._signing: tuple[bytes, bytes] | None = None
         self._custom = CustomResources(self.registry, kinds)
-        self._aggregator: Aggregator | None = None
+        self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
-        """Answers requests below /kvcluster/, which show and change the cluster that this server belongs to."""
+        """Serves requests below /kvcluster/, which inspect and control the cluster that this server belongs to."""
         self._pipeline: Pipeline | None = None
         self._interceptor: Interceptor | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -105,10 +107,10 @@ class ApiServer:
         """The connections of clients; None before the first one."""
         self._listener: asyncio.Server | None = None
         self._chores: list[asyncio.Task[None]] = []
-        self._audit_policy: Policy | None = None
+        self._audit_policy: AuditPolicy | None = None
         self._auditor: Auditor | None = None
         if config.audit.log_path:
-            from apiserver.server.audit import load_policy  # here, because few servers have an audit log
+            from apiserver.server.audit import load_policy  # imported lazily, because few servers have an audit log
 
             self._audit_policy = load_policy(config.audit.policy_file)
         self._url = ""
@@ -144,10 +146,10 @@ class ApiServer:
                 self._auditor = Auditor(self._audit_policy, LogFile(config.audit), self.registry.clock)
             host, port = listening.getsockname()[:2]
             reached = WILDCARDS.get(host, host)
-            place = Place(reached, port, config.access.serves_tls, config.service_networks)
+            place = ServerNetwork(reached, port, config.access.serves_tls, config.service_networks)
             tls = self._build_tls(place)
             scheme = "http" if tls is None else "https"
-            self._aggregator = Aggregator(self.registry, self.service_addresses, self._identity.proxy)
+            self._aggregator = ApiAggregator(self.registry, self.service_addresses, self._identity.proxy)
             kubelets = Kubelets(
                 self.registry, config.kubelets, partial(self._access.kubelet_certificate, self._identity)
             )
@@ -155,7 +157,7 @@ class ApiServer:
                 self.registry, f"{host}:{port}", self._is_store_up, self._access.gate, scheme=scheme,
                 handlers=build_handlers(kubelets, self.service_addresses),
                 in_flight=InFlight(config.max_requests_in_flight, config.max_mutating_in_flight),
-                interceptor=self._interceptor, auditor=self._auditor, extension=self._answer_others,
+                interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
             )  # fmt: skip
             self._access.trust_clients(self._identity.client_ca)
             now = format_time(self.registry.clock.now_s())
@@ -187,16 +189,16 @@ class ApiServer:
             self._begin(compact_regularly(self._kv, config.compaction_interval_s, forget), "compaction")
         self._begin(limit_regularly(self.registry, self._kv, config.max_events), "old events")
 
-    async def _answer_others(self, request: Request, serve: Serve) -> Response | None:
-        """Answers requests for what the server does not serve itself: API groups of other servers, and the cluster."""
+    async def _serve_extensions(self, request: Request, serve: Serve) -> Response | None:
+        """Serves requests for aggregated API groups, and for the cluster's control endpoints."""
         if self.control is not None and request.path.startswith(CONTROL_PATH):
             return await self.control(request, serve)
         assert self._aggregator is not None
-        return await self._aggregator.answer(request, serve)
+        return await self._aggregator.serve(request, serve)
 
-    def _begin(self, chore: Coroutine[Any, Any, None], name: str) -> None:
+    def _begin(self, job: Coroutine[Any, Any, None], name: str) -> None:
         """Runs a task in the background until `stop`."""
-        self._chores.append(asyncio.get_running_loop().create_task(chore, name=name))
+        self._chores.append(asyncio.get_running_loop().create_task(job, name=name))
 
     def _connect(self) -> asyncio.BaseProtocol:
         """The protocol object of a new connection. The first one creates the HTTP server, which many clusters never need."""
@@ -212,10 +214,10 @@ class ApiServer:
         return issue_for_secret(self._access.gate.accounts.keys, account, secret_name)
 
     def signing(self) -> tuple[bytes, bytes]:
-        """(certificate, private key) of the authority that signs certificate requests, in PEM.
+        """The (certificate, private key) of the CA that signs CSRs, in PEM.
 
-        It is the server's own, or without TLS one that is created now. Raises LookupError if the server's certificate is in a
-        file.
+        It is the server's own CA, or without TLS one that is created now. Raises LookupError if the serving certificate
+        comes from a file.
         """
         if self._signing is None:
             if self._config.access.serves_tls:
@@ -236,16 +238,18 @@ class ApiServer:
 
     @cached_property
     def credentials(self) -> Credentials:
-        """For the administrator's kubeconfig; with TLS, they are created when somebody asks. Call it after `start`."""
+        """The credentials for the administrator's kubeconfig; with TLS, they are created on demand. Call it after
+        `start`.
+        """
         return self._access.credentials(self._identity)
 
-    def _build_tls(self, place: Place) -> Any:
+    def _build_tls(self, place: ServerNetwork) -> Any:
         """None for plain HTTP."""
         if not self._config.access.serves_tls:
             return None
-        from apiserver.server.assembly.tls import ServerTls
+        from apiserver.server.assembly.tls import ApiServerTls
 
-        tls = ServerTls(self._config.access, self._config.host, place.service_address)
+        tls = ApiServerTls(self._config.access, self._config.host, place.service_address)
         self._identity = tls.identity
         return tls
 
@@ -276,7 +280,7 @@ class ApiServer:
     async def renew_leases(self, namespace: str, names: Iterable[str], user_agent: str) -> set[str]:
         """Renews many Leases at once, for nodes in this process. Returns the names of the renewed ones.
 
-        The others need a request each: see renewals.py. With an audit log, that is every one.
+        The others need a request each: see lease_renewals.py. With an audit log, that is every one.
         """
         if self._auditor is not None:
             return set()
@@ -285,7 +289,7 @@ class ApiServer:
     async def stop(self) -> None:
         """Ends watches and closes connections. Safe to call twice, and after a start that failed."""
         chores, self._chores = self._chores, []
-        await end_tasks(chores)
+        await cancel_tasks(chores)
         await self._access.stop()
         if self._listener is not None:
             self._listener.close()

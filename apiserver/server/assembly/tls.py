@@ -1,15 +1,15 @@
-"""TLS of the API server: with certificates in files, or with certificates that it creates when it starts.
+"""TLS and mTLS for the API server, with certificates from files or generated at startup.
 
-    --tls-cert-file, --tls-private-key-file     the server's certificate; read again when the files change
-    --client-ca-file                            signs client certificates
-    --requestheader-client-ca-file              signs the certificates of proxies in front of the server
+    --tls-cert-file, --tls-private-key-file     the serving certificate; reloaded when the files change
+    --client-ca-file                            verifies client certificates
+    --requestheader-client-ca-file              verifies the certificates of front proxies
     --cert-dir                                  where certificates are found and kept (cert_dir.py); "" = in memory only
 
-The server creates an authority (ca.crt, ca.key), a serving certificate (apiserver.crt, apiserver.key) with its names inside and
-outside of the cluster. Another authority (front-proxy-ca) signs the certificate that it shows to aggregated API servers.
+The server creates a CA (ca.crt, ca.key) and a serving certificate (apiserver.crt, apiserver.key) with its names inside
+and outside the cluster. Another CA (front-proxy-ca) signs its client certificate for aggregated API servers.
 
-Clients need no certificate: a token will do. A certificate that the authority did not sign ends the handshake. HTTP/1.1 is the
-only protocol.
+Client certificates are optional: a token is enough. A certificate that the CA did not sign fails the handshake.
+HTTP/1.1 is the only protocol.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pathlib import Path
 
 from apiserver.config import AccessConfig
 from apiserver.server.assembly.cert_dir import FRONT_PROXY_CA, CertDir, generate_ca
-from apiserver.server.assembly.identity import PROXY_NAME, Identity
+from apiserver.server.assembly.identity import PROXY_NAME, ServerIdentity
 from kvcluster.process.user_files import read_file
 from kvcluster.security.pki import issue_client, issue_serving
 from kvcluster.security.trust import load_ca_bundle, load_certificate, split_certificates
@@ -37,11 +37,11 @@ CLUSTER_NAMES = (
 )
 
 
-class ServerTls:
+class ApiServerTls:
     """The certificates and TLS settings of a server. context: for the socket."""
 
     def __init__(self, config: AccessConfig, host: str, service_address: str = "10.96.0.1") -> None:
-        """service_address: of the service kubernetes.default.
+        """`service_address` is the cluster IP of kubernetes.default.
 
         Raises OSError, PkiError or ssl.SSLError for files that cannot be used.
         """
@@ -64,7 +64,7 @@ class ServerTls:
         client_ca = authority.certificate if authority else b""
         if config.client_ca_file:
             client_ca = read_file(config.client_ca_file)
-        self.identity = Identity(ca, _public_part(client_ca), *(authority or ()))
+        self.identity = ServerIdentity(ca, _public_part(client_ca), *(authority or ()))
         if not config.requestheader_client_ca_file:
             proxies = cert_dir.ensure_ca(FRONT_PROXY_CA) if cert_dir else generate_ca(FRONT_PROXY_CA)
             proxy = issue_client(proxies, PROXY_NAME)
@@ -98,8 +98,8 @@ class ServerTls:
             if stamp == self._stamp or self._files is None:
                 return ""
             self._stamp = stamp
-            trial = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            trial.load_cert_chain(*self._files)  # raises if certificate and key do not match
+            scratch = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            scratch.load_cert_chain(*self._files)  # raises if certificate and key do not match
             self.context.load_cert_chain(*self._files)
         except OSError as error:  # ssl.SSLError is one
             return f"{self._files[0] if self._files else ''}: {error.strerror or error}"
@@ -117,7 +117,7 @@ def _serving_names(host: str, service_address: str) -> list[str]:
 
 
 def _own_addresses() -> list[str]:
-    """The addresses of this machine's name."""
+    """The addresses that the hostname resolves to."""
     try:
         found = socket.getaddrinfo(socket.gethostname(), None, type=socket.SOCK_STREAM)
     except OSError:

@@ -1,11 +1,11 @@
-"""Logs the events of each request: one for each stage that the policy does not omit.
+"""Emits the audit events of each request: one for each stage that the policy does not omit.
 
     RequestReceived     when the user is known
     ResponseStarted     when a watch, a log or another long response begins
     ResponseComplete    at the end
 
 An event has the fields of audit.k8s.io/v1. It contains the request's body from the level Request on. Only RequestResponse adds
-the response's body, and so the contents of Secrets that are read. Requests of the cluster's own parts are logged like all others.
+the response's body, and so the contents of Secrets that are read. Requests of the cluster's own components are logged too.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ import orjson
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object, format_micro_time
 from apiserver.server.audit.log_file import LogFile
-from apiserver.server.audit.policy import API_VERSION, COMPLETE, LEVELS, RECEIVED, STARTED, AuditRule, Policy
+from apiserver.server.audit.policy import API_VERSION, COMPLETE, LEVELS, RECEIVED, STARTED, AuditPolicy, AuditRule
 from apiserver.server.auth import ANONYMOUS_USER, User
 from apiserver.server.http import BodyStream, Outlet, Request, Response, Serve, decode_content
-from apiserver.server.storage import Lines
+from apiserver.server.storage import EncodedLines
 from kvcluster.timing.clock import Clock
 
 METADATA = 1
@@ -37,7 +37,7 @@ _STATUS_FIELDS = ("status", "message", "reason", "details")
 class Auditor:
     """An Interceptor that logs requests, and sets the header Audit-Id of responses."""
 
-    def __init__(self, policy: Policy, file: LogFile, clock: Clock) -> None:
+    def __init__(self, policy: AuditPolicy, file: LogFile, clock: Clock) -> None:
         self._policy = policy
         self._file = file
         self._clock = clock
@@ -55,7 +55,7 @@ class Auditor:
         try:
             response = await serve(request)
         finally:
-            if response is None:  # the client hung up, or the time was over
+            if response is None:  # the client disconnected, or the request timed out
                 entry.log(COMPLETE, None)
         headers = copy(response.headers)
         headers["Audit-Id"] = entry.id
@@ -177,7 +177,7 @@ class _AuditedStream:
         self._entry: _Entry | None = entry
         self._response = response
 
-    def initial(self) -> AsyncIterator[Lines]:
+    def initial(self) -> AsyncIterator[EncodedLines]:
         return self._stream.initial()
 
     def attach(self, outlet: Outlet) -> None:

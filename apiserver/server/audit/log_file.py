@@ -1,4 +1,4 @@
-"""The file of the audit log. A thread writes to it, so that a slow disk does not delay requests.
+"""The audit log file, with rotation. A thread writes to it, so that a slow disk does not delay requests.
 
 When the file would exceed `max_size_mb`, it is renamed to NAME-TIME.EXT, and a new one is begun. Old files above `max_backups` or
 `max_age_days` are deleted. If the disk is full, events are lost, and the server's log reports it once.
@@ -37,14 +37,14 @@ class LogFile:
         self._file: BinaryIO = sys.stdout.buffer
         self._size = 0
         self._taken_bytes = 0
-        self._done_bytes = 0  # written by the thread alone
+        self._done_bytes = 0  # written only by the thread
         self._is_failing = False
         self._writer = ThreadPoolExecutor(1, "audit")
         if self._path is not None:
             self._open(self._path)
 
     def write(self, lines: bytes) -> None:
-        """Returns at once. lines: whole ones."""
+        """Queues complete lines, and returns at once."""
         if self._taken_bytes + len(lines) - self._done_bytes > MAX_WAITING_BYTES:
             self._fail("the disk is too slow")
             return

@@ -1,4 +1,4 @@
-"""Reads an audit policy (audit.k8s.io/v1, kind Policy), which determines the requests to log, and how much of them.
+"""Parses an audit policy (audit.k8s.io/v1, kind Policy), which selects the requests to log and their level.
 
 The first rule that matches a request applies; a request that no rule matches is not logged.
 Source of the rules: kube-apiserver, apiserver/pkg/audit/policy (checker.go) and apis/audit/validation.
@@ -26,8 +26,8 @@ _RULE = ("level", "resources", "omitManagedFields", *_LISTS)
 _POLICY = ("apiVersion", "kind", "metadata", "rules", "omitStages", "omitManagedFields")
 
 
-class PolicyError(ValueError):
-    """The policy cannot be used; the text says where it is wrong."""
+class AuditPolicyError(ValueError):
+    """The policy is invalid; the message says where."""
 
 
 class GroupResources(NamedTuple):
@@ -62,7 +62,7 @@ class AuditRule(NamedTuple):
     verbs: tuple[str, ...] = ()
     resources: tuple[GroupResources, ...] = ()
     namespaces: tuple[str, ...] = ()
-    # Paths that are not for resources; a * at the end stands for any text.
+    # Non-resource URLs; a trailing * is a wildcard.
     paths: tuple[str, ...] = ()
     omitted_stages: frozenset[str] = frozenset()
     omits_managed_fields: bool = False
@@ -91,7 +91,7 @@ def _covers_path(pattern: str, path: str) -> bool:
 _NOTHING = AuditRule(0)
 
 
-class Policy(NamedTuple):
+class AuditPolicy(NamedTuple):
     rules: tuple[AuditRule, ...]
 
     def find(self, request: Request, user: User) -> AuditRule:
@@ -99,32 +99,32 @@ class Policy(NamedTuple):
         return next((rule for rule in self.rules if rule.covers(request, user)), _NOTHING)
 
 
-def load_policy(path: str) -> Policy:
+def load_policy(path: str) -> AuditPolicy:
     """Raises PolicyError, which names the file."""
     if not path:
-        raise PolicyError("--audit-log-path needs --audit-policy-file: without a policy nothing would be logged")
+        raise AuditPolicyError("--audit-log-path needs --audit-policy-file: without a policy nothing would be logged")
     try:
         documents = load_documents(read_file(path))
         if len(documents) != 1:
-            raise PolicyError(f"{len(documents)} documents, where one is expected")
+            raise AuditPolicyError(f"{len(documents)} documents, where one is expected")
         return parse_policy(documents[0])
     except OSError as error:
-        raise PolicyError(f"audit policy {path}: {error.strerror}") from None
+        raise AuditPolicyError(f"audit policy {path}: {error.strerror}") from None
     except ValueError as error:
-        raise PolicyError(f"audit policy {path}: {error}") from None
+        raise AuditPolicyError(f"audit policy {path}: {error}") from None
 
 
-def parse_policy(document: Any) -> Policy:
+def parse_policy(document: Any) -> AuditPolicy:
     """Raises PolicyError."""
     policy = _fields(document, _POLICY, "the policy")
     if (policy.get("apiVersion"), policy.get("kind")) != (API_VERSION, "Policy"):
-        raise PolicyError(f"expected apiVersion {API_VERSION} and kind Policy")
+        raise AuditPolicyError(f"expected apiVersion {API_VERSION} and kind Policy")
     rules = policy.get("rules")
     if not isinstance(rules, list) or not rules:
-        raise PolicyError("rules: there are none, so nothing would be logged")
-    stages = _texts(policy, "omitStages", "omitStages", STAGES)
+        raise AuditPolicyError("rules: there are none, so nothing would be logged")
+    stages = _strings(policy, "omitStages", "omitStages", STAGES)
     omits_managed_fields = _flag(policy, "omitManagedFields", False, "omitManagedFields")
-    return Policy(
+    return AuditPolicy(
         tuple(_parse_rule(rule, f"rules[{at}]", stages, omits_managed_fields) for at, rule in enumerate(rules))
     )
 
@@ -133,17 +133,17 @@ def _parse_rule(document: Any, where: str, stages: tuple[str, ...], omits_manage
     rule = _fields(document, _RULE, where)
     level = rule.get("level")
     if level not in LEVELS:
-        raise PolicyError(f"{where}.level: {level!r} is not one of {', '.join(LEVELS)}")
-    known = {name: _texts(rule, name, f"{where}.{name}", STAGES if name == "omitStages" else ()) for name in _LISTS}
+        raise AuditPolicyError(f"{where}.level: {level!r} is not one of {', '.join(LEVELS)}")
+    known = {name: _strings(rule, name, f"{where}.{name}", STAGES if name == "omitStages" else ()) for name in _LISTS}
     resources = rule.get("resources") or []
     if not isinstance(resources, list):
-        raise PolicyError(f"{where}.resources: expected a list")
+        raise AuditPolicyError(f"{where}.resources: expected a list")
     paths = known["nonResourceURLs"]
     if paths and (resources or known["namespaces"]):
-        raise PolicyError(f"{where}.nonResourceURLs: a rule is for resources or for other URLs, not for both")
+        raise AuditPolicyError(f"{where}.nonResourceURLs: a rule is for resources or for other URLs, not for both")
     for path in paths:
         if path != "*" and (not path.startswith("/") or "*" in path[:-1]):
-            raise PolicyError(f"{where}.nonResourceURLs: {path!r} has to begin with /, and * may only be its end")
+            raise AuditPolicyError(f"{where}.nonResourceURLs: {path!r} has to begin with /, and * may only be its end")
     return AuditRule(
         LEVELS.index(level),
         known["users"],
@@ -161,35 +161,35 @@ def _parse_resource(document: Any, where: str) -> GroupResources:
     found = _fields(document, ("group", "resources", "resourceNames"), where)
     group = found.get("group") or ""
     if not isinstance(group, str) or "/" in group:
-        raise PolicyError(f"{where}.group: {group!r} is not the name of an API group; leave out its version")
-    resources = _texts(found, "resources", f"{where}.resources")
-    names = _texts(found, "resourceNames", f"{where}.resourceNames")
+        raise AuditPolicyError(f"{where}.group: {group!r} is not the name of an API group; leave out its version")
+    resources = _strings(found, "resources", f"{where}.resources")
+    names = _strings(found, "resourceNames", f"{where}.resourceNames")
     if names and not resources:
-        raise PolicyError(f"{where}.resourceNames: needs at least one resource")
+        raise AuditPolicyError(f"{where}.resourceNames: needs at least one resource")
     return GroupResources(group, resources, names)
 
 
 def _fields(document: Any, known: Iterable[str], where: str) -> dict[str, Any]:
     if not isinstance(document, dict):
-        raise PolicyError(f"{where}: expected a map")
+        raise AuditPolicyError(f"{where}: expected a map")
     unknown = [str(name) for name in document if name not in known]
     if unknown:
-        raise PolicyError(f"{where}: unknown field {', '.join(unknown)}")
+        raise AuditPolicyError(f"{where}: unknown field {', '.join(unknown)}")
     return document
 
 
-def _texts(document: dict[str, Any], name: str, where: str, allowed: tuple[str, ...] = ()) -> tuple[str, ...]:
-    texts = document.get(name) or []
-    if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
-        raise PolicyError(f"{where}: expected a list of strings")
-    wrong = [text for text in texts if allowed and text not in allowed]
+def _strings(document: dict[str, Any], name: str, where: str, allowed: tuple[str, ...] = ()) -> tuple[str, ...]:
+    values = document.get(name) or []
+    if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
+        raise AuditPolicyError(f"{where}: expected a list of strings")
+    wrong = [value for value in values if allowed and value not in allowed]
     if wrong:
-        raise PolicyError(f"{where}: {wrong[0]!r} is not one of {', '.join(allowed)}")
-    return tuple(texts)
+        raise AuditPolicyError(f"{where}: {wrong[0]!r} is not one of {', '.join(allowed)}")
+    return tuple(values)
 
 
 def _flag(document: dict[str, Any], name: str, default: bool, where: str) -> bool:
     value = document.get(name)
     if value is not None and not isinstance(value, bool):
-        raise PolicyError(f"{where}: expected true or false")
+        raise AuditPolicyError(f"{where}: expected true or false")
     return default if value is None else value

@@ -1,15 +1,15 @@
-"""Authentication and authorization: tokens, certificates, service accounts and roles. Needs neither HTTP nor the store."""
+"""Authentication and authorization: tokens, certificates, service accounts and RBAC, without HTTP or the store."""
 
 from __future__ import annotations
 
-from apiserver.server.auth.authentication import UNSECURED_USER, Authenticator, Gate, without_bearer
+from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Authenticator, without_bearer
 from apiserver.server.auth.authorization import (
     ALWAYS_ALLOW,
     FULL_AUTHORITY,
     AuthorizationRequest,
     Authorizer,
     Decision,
-    Rules,
+    ResolvedRules,
     is_superuser,
     rejection,
 )
@@ -21,10 +21,10 @@ from apiserver.server.auth.credentials import (
     load_token_file,
     parse_tokens,
 )
-from apiserver.server.auth.escalation import escalation_text
+from apiserver.server.auth.escalation import escalation_message
 from apiserver.server.auth.front_proxy import FrontProxies, ProxyHeaders
 from apiserver.server.auth.impersonation import IMPERSONATION, impersonate
-from apiserver.server.auth.node_access import LEASES_NAMESPACE, NODE_GROUP, NodeAuthorizer, NodeObjects, node_of
+from apiserver.server.auth.node_authorizer import LEASES_NAMESPACE, NODE_GROUP, NodeAuthorizer, NodeObjects, node_of
 from apiserver.server.auth.rbac import RoleIndex
 from apiserver.server.auth.service_account_tokens import (
     DEFAULT_SECONDS,

@@ -1,4 +1,4 @@
-"""Authentication: finds the user who sends a request. The first of these that the request has decides:
+"""Authentication: identifies the user of a request by the first of these credentials that it presents:
 
     front proxy → client certificate → static token → service account token → bootstrap token → anonymous
 
@@ -48,8 +48,8 @@ class Authenticator:
     accounts   verifies service account tokens
     anonymous  accept requests without credentials, as system:anonymous
     is_open    treat everybody as UNSECURED_USER
-    proxies    which proxies may name their users in headers; None: no proxy
-    bootstrap  verifies the tokens of machines that join; None: they are not accepted
+    proxies    the front proxies that may pass users in headers; None: no proxy
+    bootstrap  verifies the bootstrap tokens of joining nodes; None: they are not accepted
     """
 
     def __init__(
@@ -135,7 +135,7 @@ class Authenticator:
         return TokenResult(verified.user, verified.audiences)
 
 
-class Gate(NamedTuple):
+class AuthChain(NamedTuple):
     """How a server authenticates and authorizes requests. accounts: issues tokens. is_open: requests need no credentials."""
 
     authenticator: Authenticator

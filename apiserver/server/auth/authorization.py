@@ -1,4 +1,4 @@
-"""Requests for authorization, decisions of authorizers, and the errors for rejected requests.
+"""Authorization types: request attributes, decisions, authorizers, and the errors for denied requests.
 
 As in kube-apiserver, <, > and & are escaped in these errors, because browsers may show them.
 """
@@ -13,7 +13,7 @@ from apiserver.server.auth.user import MASTERS, User
 
 
 class AuthorizationRequest(NamedTuple):
-    """What a user wants to do: a verb on a resource, or on a path that is not for a resource."""
+    """The attributes to authorize: a user's verb on a resource, or on a non-resource URL."""
 
     user: User
     verb: str
@@ -21,24 +21,24 @@ class AuthorizationRequest(NamedTuple):
     group: str = ""
     resource: str = ""
     namespace: str = ""
-    # Of the object; "" for a request about several.
+    # The name of the object; "" for a collection.
     name: str = ""
     subresource: str = ""
     version: str = ""
-    # Set only if the request is not for a resource.
+    # Set only for a non-resource request.
     path: str = ""
     # The node that the field selector spec.nodeName requires; "" without one.
     selected_node: str = ""
 
 
 class Decision(NamedTuple):
-    """Whether a request is allowed. reason: a text for the user, or ""."""
+    """Whether a request is allowed. `reason` is a message for the user, or ""."""
 
     allowed: bool
     reason: str = ""
 
 
-class Rules(NamedTuple):
+class ResolvedRules(NamedTuple):
     """What a user may do in a namespace, as rules of roles. error: why the list may be incomplete, or ""."""
 
     rules: list[dict[str, list[str]]]
@@ -49,13 +49,13 @@ class Rules(NamedTuple):
 class Authorizer(NamedTuple):
     """Functions that decide what users may do.
 
-    allows: whether a request is allowed; called for every request. decide: the same, with the reason.
+    allows: whether a request is allowed; called forevery request. decide: the same, with the reason.
     rules: (user, namespace) → Rules.
     """
 
     allows: Callable[[AuthorizationRequest], bool]
     decide: Callable[[AuthorizationRequest], Decision]
-    rules: Callable[[User, str], Rules]
+    rules: Callable[[User, str], ResolvedRules]
 
 
 FULL_AUTHORITY: list[dict[str, list[str]]] = [
@@ -66,7 +66,7 @@ FULL_AUTHORITY: list[dict[str, list[str]]] = [
 ALWAYS_ALLOW = Authorizer(
     allows=lambda access: True,
     decide=lambda access: Decision(True),
-    rules=lambda user, namespace: Rules(FULL_AUTHORITY),
+    rules=lambda user, namespace: ResolvedRules(FULL_AUTHORITY),
 )
 
 
@@ -78,7 +78,7 @@ def is_superuser(user: User) -> bool:
 _ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"})
 
 
-def _rejection_text(access: AuthorizationRequest) -> str:
+def _denial_message(access: AuthorizationRequest) -> str:
     if access.path:
         return f'User "{access.user.name}" cannot {access.verb} path "{access.path}"'.translate(_ESCAPES)
     resource = f"{access.resource}/{access.subresource}" if access.subresource else access.resource
@@ -88,8 +88,8 @@ def _rejection_text(access: AuthorizationRequest) -> str:
 
 
 def rejection(access: AuthorizationRequest, reason: str = "") -> StatusError:
-    """The error (403) for a request that is not allowed."""
-    text = f"{_rejection_text(access)}: {reason}" if reason else _rejection_text(access)
+    """The 403 error for a denied request."""
+    message = f"{_denial_message(access)}: {reason}" if reason else _denial_message(access)
     if not access.resource:
-        return StatusError(403, "Forbidden", f"forbidden: {text}", {})
-    return forbidden(access.group, access.resource, access.name, text)
+        return StatusError(403, "Forbidden", f"forbidden: {message}", {})
+    return forbidden(access.group, access.resource, access.name, message)

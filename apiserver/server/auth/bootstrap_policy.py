@@ -1,6 +1,6 @@
-"""The default roles and role bindings of a cluster.
+"""The RBAC bootstrap policy: the default roles and role bindings of a cluster.
 
-bootstrap_policy.json contains them in a short form. When a server starts, `reconcile` adds missing parts to existing ones, and
+bootstrap_policy.json contains them in a short form. When a server starts, `reconcile` adds what existing ones lack, and
 keeps additions by users. Objects with the annotation autoupdate: "false" are not changed.
 """
 
@@ -30,7 +30,7 @@ _EVENTS: PolicyRule = {
 
 
 def parse_rule(text: str) -> PolicyRule:
-    """text: in the short form, such as "get,list core pods"; see the `about` of the file."""
+    """Parses a rule in the short form, such as "get,list core pods", which the file's `about` key describes."""
     if text == "events":
         return {field: list(values) for field, values in _EVENTS.items()}
     verbs, groups, resources, *names = text.split(" ")
@@ -75,7 +75,7 @@ def _binding(kind: str, namespace: str, name: str, parts: list[str]) -> Object:
 
 
 def build_bootstrap_policy(*, for_machines: bool = False) -> Iterator[Object]:
-    """Yields all roles, and then the bindings. for_machines: also those with which machines join."""
+    """Yields all roles, and then the bindings. `for_machines` adds those that let nodes join with kubeadm."""
     table = json.loads(_TABLE.read_text(encoding="utf-8"))
     if for_machines:
         for part, added in table["joining"].items():
@@ -113,7 +113,7 @@ def read_default_role(name: str) -> list[PolicyRule]:
 
 
 def reconcile(wanted: Object, found: Object) -> Object | None:
-    """Returns a copy of `found` with the missing parts, or None if it has all."""
+    """Returns a copy of `found` with what it lacks of `wanted`, or None if it lacks nothing."""
     metadata = found["metadata"]
     if (metadata.get("annotations") or {}).get(AUTOUPDATE) == "false":
         return None

@@ -1,4 +1,4 @@
-"""Finds the users of bootstrap tokens, static tokens and client certificates. Tokens are never logged or shown in errors."""
+"""Authenticates bootstrap tokens, static tokens and client certificates. Tokens never appear in logs or errors."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ _GROUP = re.compile(r"system:bootstrappers:[a-z0-9:-]{0,255}[a-z0-9]")
 
 
 class BootstrapTokens:
-    """Tokens with which machines join a cluster: ID.SECRET. Source: Kubernetes' documentation of bootstrap tokens.
+    """Tokens with which nodes join a cluster: ID.SECRET. Source: Kubernetes' documentation of bootstrap tokens.
 
-    The Secret kube-system/bootstrap-token-ID has both parts, and says until when the token is valid and for which groups. Whoever
+    The Secret kube-system/bootstrap-token-ID holds the ID, the secret, the expiration and the token's extra groups. Whoever
     has the token logs in as system:bootstrap:ID.
 
     find: (resource, namespace, name) → the object, or None. now_s: the time, in seconds since the epoch.
@@ -95,7 +95,7 @@ def parse_tokens(text: str, path: str = "") -> dict[str, User]:
 # Client certificates ---------------------------------------------------------------------------------------------------
 
 UID_OID = "1.3.6.1.4.1.57683.2"
-"""Kubernetes' own, for the user's uid (KEP-4633)."""
+"""The Kubernetes OID for the user's UID (KEP-4633)."""
 CREDENTIAL_ID = "authentication.kubernetes.io/credential-id"
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from apiserver.objects.meta import shown
-from apiserver.server.auth.authorization import AuthorizationRequest, Rules
+from apiserver.server.auth.authorization import AuthorizationRequest, ResolvedRules
 from apiserver.server.auth.rbac import Grants, PolicyRule, count_permissions
 from apiserver.server.auth.user import ANONYMOUS_USER, User
 
@@ -86,7 +86,7 @@ def _rule_text(rule: PolicyRule) -> str:
     return "{" + ", ".join(f"{label}:{_list_text(rule[field])}" for label, field in _FIELDS if rule.get(field)) + "}"
 
 
-def escalation_text(user: User, held: Rules, wanted: Iterable[PolicyRule]) -> str:
+def escalation_message(user: User, held: ResolvedRules, wanted: Iterable[PolicyRule]) -> str:
     """Why the user may not grant these rules; "" if they may."""
     wanted = list(wanted)
     if sum(map(count_permissions, wanted)) > MAX_CHECKED:

@@ -1,4 +1,4 @@
-"""Accepts the user that an authenticating proxy names in the headers X-Remote-User, -Group, -Extra-* and -Uid.
+"""Front proxy (request header) authentication, by the headers X-Remote-User, -Group, -Extra-* and -Uid.
 
 The proxy needs a certificate with an allowed name, issued directly by the proxies' CA. TLS accepts certificates of the proxies'
 CA and of the clients' CA, so this module has to distinguish them: a client certificate is accepted only if the clients' CA has

@@ -51,7 +51,7 @@ def impersonate(user: User, headers: Mapping[str, str], decide: Callable[[Author
             extra[unquote(header[len(EXTRA) :]).lower()] = tuple(value.split("\n"))
     if not name:
         asked = ", ".join(sorted(header for header in sent if header != USER))
-        if asked:  # kube-apiserver answers 500, although it is the client's error
+        if asked:  # kube-apiserver responds with 500, although it is the client's error
             raise bad_request(f"requested [{asked}] without impersonating a user")
         return user
     checks = _checks(user, name, groups, uid, extra)

@@ -1,4 +1,4 @@
-"""Role-based access control: decides from the roles and bindings of a user, with a few dictionary look-ups for each request.
+"""The RBAC authorizer: decides from a user's roles and bindings, with a few dictionary lookups per request.
 
     Role, ClusterRole                       → its rules, indexed by verb, group and resource
     RoleBinding, ClusterRoleBinding         → indexed by subject
@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta import Object
-from apiserver.server.auth.authorization import AuthorizationRequest, Decision, Rules, is_superuser
+from apiserver.server.auth.authorization import AuthorizationRequest, Decision, ResolvedRules, is_superuser
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User
 
 PolicyRule = dict[str, list[str]]
@@ -70,7 +70,7 @@ class Grants:
         # (verb, group) → resource → names of objects; None: all
         self._resources: dict[tuple[str, str], dict[str, frozenset[str] | None]] = {}
         self._exact: set[tuple[str, str]] = set()  # (verb, path)
-        self._prefixes: list[tuple[str, str]] = []  # (verb, beginning of a path)
+        self._prefixes: list[tuple[str, str]] = []  # (verb, path prefix)
         self._large: list[dict[str, frozenset[str]]] = []  # rules without an index
         for rule in rules:
             if count_permissions(rule) > max_indexed:
@@ -125,7 +125,7 @@ class _Binding(NamedTuple):
     role_kind: str
     role_name: str
     subjects: tuple[tuple[str, str], ...]  # ("User" | "Group", name)
-    subject_texts: tuple[str, ...]  # each subject as text, for the reason of a decision
+    subject_texts: tuple[str, ...]  # each subject as a string, for the reason of a decision
 
 
 class _Applied(NamedTuple):
@@ -241,10 +241,10 @@ class RoleIndex:
                 return Decision(True, f"RBAC: allowed by {_describe(binding)} to {binding.subject_texts[place]}")
         return Decision(False, f"RBAC: {_aggregate(applied.errors)}" if applied.errors else "")
 
-    def rules(self, user: User, namespace: str) -> Rules:
+    def rules(self, user: User, namespace: str) -> ResolvedRules:
         """All rules that apply to the user, in the whole cluster and in the namespace."""
         applied = self._apply(user, namespace)
-        return Rules(applied.grants.rules, _aggregate(applied.errors))
+        return ResolvedRules(applied.grants.rules, _aggregate(applied.errors))
 
 
 def _mappings(value: Any) -> list[Any]:

@@ -1,11 +1,11 @@
-"""Issues and verifies service account tokens: JSON Web Tokens for an account, usually bound to another object, such as a pod.
+"""Issues and verifies service account tokens: JWTs that are usually bound to an object, such as a pod.
 
     issue     claims ── sign ──▶ token
     verify    token ── signature, issuer, time, audience ──▶ claims ── do the account and the bound object exist? ──▶ User
 
 The signature is verified once for each token. Time, audience and objects are checked every time, so that a token becomes invalid
 when it expires or its pod is deleted. Tokens from Secrets (used before Kubernetes 1.24) are accepted too.
-Source of the claims and texts: Kubernetes 1.36, pkg/serviceaccount.
+Source of the claims and messages: Kubernetes 1.36, pkg/serviceaccount.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class ServiceAccountTokens:
     issuers      all are accepted; new tokens have the first one
     audiences    those of the API server
     lookup       finds service accounts, and the pods, secrets and nodes that tokens are bound to
-    now_s        the present time, in seconds since the epoch
+    now_s        the current time, in seconds since the epoch
     max_seconds  limit of the lifetime of new tokens; 0: none
     extends      whether the tokens of pods are valid for a year, see WARN_ONLY_SECONDS
     """

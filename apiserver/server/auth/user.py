@@ -1,4 +1,4 @@
-"""The user who sends a request.
+"""The identity of the user who sends a request. Upstream: apiserver/pkg/authentication/user.
 
 A User is the result of authentication or impersonation. It contains no credentials, so it can be logged.
 """
@@ -23,9 +23,21 @@ NO_EXTRA: Mapping[str, tuple[str, ...]] = {}
 
 
 class User(NamedTuple):
-    """A user, as the server sees one after authentication.
+    """A user, as the API server sees one after authentication.
 
-    extra: more information, such as the pod of a service account token; each key with its values.
+    Use it to make requests as someone other than the administrator, for example to test RBAC rules.
+
+    Attributes:
+        name: The username.
+        uid: The unique ID of the user, or "".
+        groups: The groups that the user belongs to.
+        extra: Extra attributes, such as the pod of a service account token; each key with its values.
+
+    Example:
+        from apiserver import User
+
+        ada = User("ada", groups=("developers",))
+        assert ada.to_info()["username"] == "ada"
     """
 
     name: str
@@ -34,7 +46,11 @@ class User(NamedTuple):
     extra: Mapping[str, tuple[str, ...]] = NO_EXTRA
 
     def to_info(self) -> dict[str, Any]:
-        """The user as a UserInfo of the API, without empty fields."""
+        """Converts the user to its API representation.
+
+        Returns:
+            A UserInfo object, without empty fields.
+        """
         extra = {key: list(values) for key, values in self.extra.items()}
         info = {"username": self.name, "uid": self.uid, "groups": list(self.groups), "extra": extra}
         return {field: value for field, value in info.items() if value}

@@ -1,11 +1,11 @@
-"""What users configure by objects of the API: the server follows them, and changes what it serves and allows.
+"""Dynamic configuration: the server follows CRDs, admission webhooks, policies and roles as they change.
 
-watches          reads the configuring objects, and says when they change
-custom_resources serves the resources of CustomResourceDefinitions, and writes their status
-api_services     the APIServices of the groups that this server has
-plugins          admission webhooks (webhook_calls) and policies, and which of LimitRanges and ResourceQuotas there are none of
-authorizers      the authorization modes: roles, and what belongs to a node
-stored_index     an index of objects, such as roles, for decisions
+watches           watches the configuration objects, and reports changes
+custom_resources  serves the resources of CRDs, and writes their status
+api_services      the APIServices of the groups that this server serves itself
+plugins           admission webhooks (webhook_calls) and policies; tracks whether any LimitRange or ResourceQuota exists
+authorizers       the authorization modes, such as RBAC and Node
+stored_index      an index of objects, such as roles, for authorization decisions
 """
 
 from apiserver.server.configuration.api_services import GROUP as API_SERVICES

@@ -1,4 +1,4 @@
-"""Keeps an APIService object for each group version that this server serves, as kube-apiserver does.
+"""Auto-registers a local APIService for each group version that this server serves, as kube-apiserver does.
 
     kubectl get apiservices        v1.apps   Local   True
 

@@ -1,4 +1,4 @@
-"""The configured authorization modes as one authorizer. The first mode that allows a request decides."""
+"""The union authorizer of the configured authorization modes. The first mode that allows a request decides."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from apiserver.server.auth import (
     Decision,
     NodeAuthorizer,
     NodeObjects,
+    ResolvedRules,
     RoleIndex,
-    Rules,
     User,
     node_of,
     read_default_role,
@@ -36,7 +36,7 @@ OBJECTS_OF_NODES = [
 ALWAYS_DENY = Authorizer(
     allows=lambda access: False,
     decide=lambda access: Decision(False, "Everything is forbidden."),
-    rules=lambda user, namespace: Rules([]),
+    rules=lambda user, namespace: ResolvedRules([]),
 )
 
 
@@ -69,7 +69,7 @@ def _authorize_by_roles(registry: Registry) -> tuple[Authorizer, StoredIndex]:
         stored.refresh()
         return roles.decide(access)
 
-    def rules(user: User, namespace: str) -> Rules:
+    def rules(user: User, namespace: str) -> ResolvedRules:
         stored.refresh()
         return roles.rules(user, namespace)
 
@@ -87,7 +87,7 @@ def _authorize_nodes(registry: Registry) -> tuple[Authorizer, StoredIndex]:
         stored.refresh()
         return authorizer.decide(access)
 
-    unknown = Rules([], "node authorizer does not support user rule resolution", is_incomplete=True)
+    unknown = ResolvedRules([], "node authorizer does not support user rule resolution", is_incomplete=True)
     return Authorizer(lambda access: decide(access).allowed, decide, lambda user, namespace: unknown), stored
 
 
@@ -101,10 +101,12 @@ def _first_of(authorizers: Sequence[Authorizer]) -> Authorizer:
             reasons.append(decision.reason)
         return Decision(False, "\n".join(filter(None, reasons)))
 
-    def rules(user: User, namespace: str) -> Rules:
+    def rules(user: User, namespace: str) -> ResolvedRules:
         found = [each.rules(user, namespace) for each in authorizers]
         errors = [each.error for each in found if each.error]
         error = errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]" if errors else ""
-        return Rules([rule for each in found for rule in each.rules], error, any(each.is_incomplete for each in found))
+        return ResolvedRules(
+            [rule for each in found for rule in each.rules], error, any(each.is_incomplete for each in found)
+        )
 
     return Authorizer(lambda access: any(each.allows(access) for each in authorizers), decide, rules)

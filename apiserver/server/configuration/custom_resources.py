@@ -1,11 +1,12 @@
-"""Serves the custom resources that CustomResourceDefinitions define.
+"""Serves the custom resources of CustomResourceDefinitions (CRDs). Upstream: apiextensions-apiserver.
 
-    a definition changes ──▶ names and conditions ──▶ the catalog is replaced ──▶ the status is written (Established)
-    it is deleted        ──▶ its objects are deleted ──▶ its finalizer is removed ──▶ its resource is no longer served
+    a CRD changes ──▶ names and conditions ──▶ the catalog is replaced ──▶ the status is written (Established)
+    it is deleted ──▶ its objects are deleted ──▶ its finalizer is removed ──▶ its resource is no longer served
 
-Whenever a definition changes, all definitions are checked, so that several servers on one store serve the same resources. The
-results for unchanged definitions are kept. The catalog is replaced before the status says Established, so that clients that wait
-for it do not get 404. If the spec of a definition changes, the watches of its objects end, and clients begin new ones.
+Whenever a CRD changes, all CRDs are reconciled, so that several servers on one store serve the same resources. The
+results for unchanged CRDs are cached. The catalog is replaced before the status says Established, so that clients that
+wait for it do not get 404. If the spec of a CRD changes, the watches of its objects are closed, and clients start new
+ones.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from apiserver.objects.meta import Object, format_time, is_condition_true
 from apiserver.server.configuration.api_services import keep_api_services
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import DeleteOptions, Registry, Write, edited
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 
@@ -40,18 +41,18 @@ GROUP = "apiextensions.k8s.io"
 VERSION = "v1"
 PLURAL = "customresourcedefinitions"
 RETRY_S = 0.5
-"""Pause between two attempts, while the store cannot be reached or finalizers keep objects."""
+"""The backoff between retries, while the store is unreachable or finalizers keep objects."""
 
 
 class CustomResources:
-    """Keeps the catalog up to date with the definitions. builtin: the resources that are always served."""
+    """Keeps the catalog up to date with the CRDs. builtin: the resources that are always served."""
 
     def __init__(self, registry: Registry, builtin: Catalog) -> None:
         self._registry = registry
         self._builtin = builtin
         self._resource = builtin.builtin(GROUP, VERSION, PLURAL)
         self._watch = ConfigurationWatch(registry, self._resource, self._note)
-        self._definitions: list[Object] = []
+        self._crds: list[Object] = []
         self._declared: dict[str, tuple[Any, list[Resource]]] = {}  # by uid: (what they depend on, the resources)
         # By uid: (generation, condition NonStructuralSchema).
         self._structural: dict[str, tuple[int, Object | None]] = {}
@@ -62,20 +63,20 @@ class CustomResources:
         self._removals: dict[str, asyncio.Task[None]] = {}
 
     async def start(self) -> None:
-        """Returns when all established definitions are served."""
+        """Returns when all established CRDs are served."""
         await self._watch.start()
-        await self._publish(self._definitions)
+        await self._publish(self._crds)
         await keep_api_services(self._registry, self._registry.catalog)
         self._task = asyncio.get_running_loop().create_task(self._run(), name="custom resources")
 
     async def stop(self) -> None:
         await self._watch.stop()
-        await end_tasks(task for task in (self._task, *self._removals.values()) if task is not None)
+        await cancel_tasks(task for task in (self._task, *self._removals.values()) if task is not None)
         self._task = None
         self._removals.clear()
 
-    def _note(self, definitions: list[Object]) -> None:
-        self._definitions = definitions
+    def _note(self, crds: list[Object]) -> None:
+        self._crds = crds
         self._changed.set()
 
     async def _run(self) -> None:
@@ -96,20 +97,20 @@ class CustomResources:
         self._changed.set()
 
     async def _reconcile(self) -> None:
-        """Brings names, catalog and statuses in line with the definitions, and starts deletions."""
-        definitions = self._definitions
-        wanted = self._statuses(definitions)
-        is_changed = await self._publish([{**each, "status": wanted[each["metadata"]["uid"]]} for each in definitions])
+        """Brings names, catalog and statuses in line with the CRDs, and starts deletions."""
+        crds = self._crds
+        wanted = self._statuses(crds)
+        is_changed = await self._publish([{**each, "status": wanted[each["metadata"]["uid"]]} for each in crds])
         rejected: StatusError | None = None
-        for definition in definitions:
-            metadata = definition["metadata"]
-            if wanted[metadata["uid"]] != definition.get("status"):
+        for crd in crds:
+            metadata = crd["metadata"]
+            if wanted[metadata["uid"]] != crd.get("status"):
                 try:
-                    await self._write_status(definition, wanted[metadata["uid"]])
+                    await self._write_status(crd, wanted[metadata["uid"]])
                 except StatusError as error:  # such as that of a webhook
                     rejected = error
             if metadata.get("deletionTimestamp") and FINALIZER in (metadata.get("finalizers") or ()):
-                self._remove_objects(definition)
+                self._remove_objects(crd)
         if is_changed:
             await keep_api_services(self._registry, self._registry.catalog)
         if rejected is not None:
@@ -118,49 +119,49 @@ class CustomResources:
     def _now(self) -> str:
         return format_time(self._registry.clock.now_s())
 
-    def _statuses(self, definitions: list[Object]) -> dict[str, Object]:
-        """The status of each definition, by uid. If two definitions have the same name, the older one gets it."""
+    def _statuses(self, crds: list[Object]) -> dict[str, Object]:
+        """The status of each CRD, by uid. If two CRDs have the same name, the older one gets it."""
         taken: dict[str, Names] = {}
-        for definition in definitions:
-            names = taken.setdefault(definition["spec"]["group"], Names())
-            names.take(definition["metadata"]["uid"], (definition.get("status") or {}).get("acceptedNames") or {})
+        for crd in crds:
+            names = taken.setdefault(crd["spec"]["group"], Names())
+            names.take(crd["metadata"]["uid"], (crd.get("status") or {}).get("acceptedNames") or {})
         made: dict[str, Object] = {}
-        for definition in sorted(definitions, key=_age):
-            metadata = definition["metadata"]
+        for crd in sorted(crds, key=_age):
+            metadata = crd["metadata"]
             if self._settled.get(metadata["uid"]) == metadata["resourceVersion"]:
-                made[metadata["uid"]] = definition["status"]
+                made[metadata["uid"]] = crd["status"]
                 continue
-            status = accept_names(definition, taken[definition["spec"]["group"]], self._now())
+            status = accept_names(crd, taken[crd["spec"]["group"]], self._now())
             for type, condition in (
-                ("KubernetesAPIApprovalPolicyConformant", approval_condition(definition)),
-                ("NonStructuralSchema", self._structural_condition(definition)),
+                ("KubernetesAPIApprovalPolicyConformant", approval_condition(crd)),
+                ("NonStructuralSchema", self._structural_condition(crd)),
             ):
                 if condition is None:
                     remove_condition(status, type)
                 else:
                     set_condition(status, condition, self._now())
             made[metadata["uid"]] = status
-            if status == definition.get("status") and is_condition_true(definition, "NamesAccepted"):
+            if status == crd.get("status") and is_condition_true(crd, "NamesAccepted"):
                 self._settled[metadata["uid"]] = metadata["resourceVersion"]
         self._structural = {uid: found for uid, found in self._structural.items() if uid in made}
         self._settled = {uid: version for uid, version in self._settled.items() if uid in made}
         return made
 
-    def _structural_condition(self, definition: Object) -> Object | None:
+    def _structural_condition(self, crd: Object) -> Object | None:
         """Checked once for each generation, because a large schema takes long."""
-        uid, generation = definition["metadata"]["uid"], definition["metadata"].get("generation", 0)
+        uid, generation = crd["metadata"]["uid"], crd["metadata"].get("generation", 0)
         known = self._structural.get(uid)
         if known is None or known[0] != generation:
-            known = self._structural[uid] = (generation, structural_condition(definition))
+            known = self._structural[uid] = (generation, structural_condition(crd))
         return known[1]
 
-    async def _write_status(self, definition: Object, status: Object) -> None:
-        name, uid = definition["metadata"]["name"], definition["metadata"]["uid"]
-        seen = definition.get("status")
+    async def _write_status(self, crd: Object, status: Object) -> None:
+        name, uid = crd["metadata"]["name"], crd["metadata"]["uid"]
+        seen = crd.get("status")
 
         def change(newest: Object) -> None:
             if newest["metadata"]["uid"] == uid and newest.get("status") == seen:
-                newest["status"] = status  # otherwise a newer definition is about to be checked
+                newest["status"] = status  # otherwise a newer CRD is about to be checked
 
         await self._update(name, change)
 
@@ -170,23 +171,23 @@ class CustomResources:
 
     # ---- publishing ----
 
-    async def _publish(self, definitions: list[Object]) -> bool:
-        """Serves the established definitions. Returns whether the catalog has changed."""
+    async def _publish(self, crds: list[Object]) -> bool:
+        """Serves the established CRDs. Returns whether the catalog has changed."""
         declared: dict[str, tuple[Any, list[Resource]]] = {}
-        for definition in definitions:
-            if not is_condition_true(definition, "Established"):
+        for crd in crds:
+            if not is_condition_true(crd, "Established"):
                 continue
-            metadata, status = definition["metadata"], definition["status"]
+            metadata, status = crd["metadata"], crd["status"]
             known, version = self._declared.get(metadata["uid"]), metadata["resourceVersion"]
             if known is not None and self._published.get(metadata["uid"]) == version:
                 declared[metadata["uid"]] = known
                 continue
-            depends_on = (definition["spec"], status["acceptedNames"], bool(metadata.get("deletionTimestamp")))
+            depends_on = (crd["spec"], status["acceptedNames"], bool(metadata.get("deletionTimestamp")))
             if known is None or known[0] != depends_on:
-                known = (depends_on, _declare(definition, depends_on, known))
+                known = (depends_on, _declare(crd, depends_on, known))
             declared[metadata["uid"]] = known
             if self._settled.get(metadata["uid"]) == version:
-                self._published[metadata["uid"]] = version  # this version of the definition is done
+                self._published[metadata["uid"]] = version  # this version of the CRD is done
         self._published = {uid: version for uid, version in self._published.items() if uid in declared}
         if declared.keys() == self._declared.keys() and all(declared[uid] is self._declared[uid] for uid in declared):
             return False
@@ -202,15 +203,15 @@ class CustomResources:
 
     # ---- removing ----
 
-    def _remove_objects(self, definition: Object) -> None:
-        uid, name = definition["metadata"]["uid"], definition["metadata"]["name"]
+    def _remove_objects(self, crd: Object) -> None:
+        uid, name = crd["metadata"]["uid"], crd["metadata"]["name"]
         if uid not in self._removals:
             task = asyncio.get_running_loop().create_task(self._removal(uid, name), name=f"removing {name}")
             task.add_done_callback(lambda _: self._removals.pop(uid, None))
             self._removals[uid] = task
 
     async def _removal(self, uid: str, name: str) -> None:
-        """Deletes the objects, waits until none is left, then removes the finalizer of the definition. Repeats what fails."""
+        """Deletes the custom resources, waits until none is left, then removes the CRD's finalizer. Retries on failure."""
         while True:
             try:
                 _, resources = self._declared.get(uid, (None, []))
@@ -234,18 +235,18 @@ class CustomResources:
             page = await self._registry.list(resource)
         return not page.items
 
-    def _with(self, definition: Object, condition: Object) -> None:
-        set_condition(definition.setdefault("status", {}), condition, self._now())
+    def _with(self, crd: Object, condition: Object) -> None:
+        set_condition(crd.setdefault("status", {}), condition, self._now())
 
-    def _released(self, definition: Object) -> None:
-        self._with(definition, DELETION_DONE)
-        metadata = definition["metadata"]
+    def _released(self, crd: Object) -> None:
+        self._with(crd, DELETION_DONE)
+        metadata = crd["metadata"]
         metadata["finalizers"] = [each for each in metadata.get("finalizers") or () if each != FINALIZER]
         if not metadata["finalizers"]:
             del metadata["finalizers"]
 
 
-def _declare(definition: Object, depends_on: Any, known: tuple[Any, list[Resource]] | None) -> list[Resource]:
+def _declare(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | None) -> list[Resource]:
     from apiserver.objects.kinds.custom.resources import (  # most servers have no custom resources
         as_terminating,
         declare_custom,
@@ -255,22 +256,22 @@ def _declare(definition: Object, depends_on: Any, known: tuple[Any, list[Resourc
     if known is not None and known[1] and is_terminating and known[0][:-1] == depends_on[:-1]:
         return as_terminating(known[1])  # watches go on, and get the deletions
     try:
-        resources = declare_custom(definition)
+        resources = declare_custom(crd)
         if is_terminating and not resources:  # no version is served, but the objects have to be deleted
-            versions = [{**each, "served": each.get("storage", False)} for each in definition["spec"]["versions"]]
-            resources = declare_custom({**definition, "spec": {**definition["spec"], "versions": versions}})
+            versions = [{**each, "served": each.get("storage", False)} for each in crd["spec"]["versions"]]
+            resources = declare_custom({**crd, "spec": {**crd["spec"], "versions": versions}})
     except Exception:  # a newer server may have accepted it
-        log.exception("the definition %s cannot be served", definition["metadata"]["name"])
+        log.exception("the CRD %s cannot be served", crd["metadata"]["name"])
         return []
     return as_terminating(resources) if is_terminating else resources
 
 
 def _as_stored(resources: list[Resource]) -> Resource:
-    """The version that needs no conversion, so that a broken conversion webhook does not prevent the removal."""
+    """The storage version, which needs no conversion, so that a broken conversion webhook does not block the removal."""
     return next((each for each in resources if each.version == each.stored.version), resources[0])
 
 
-def _age(definition: Object) -> tuple[bool, str, str]:
-    """A sort key: established definitions first, then the older ones."""
-    metadata = definition["metadata"]
-    return not is_condition_true(definition, "Established"), metadata.get("creationTimestamp", ""), metadata["name"]
+def _age(crd: Object) -> tuple[bool, str, str]:
+    """A sort key: established CRDs first, then the older ones."""
+    metadata = crd["metadata"]
+    return not is_condition_true(crd, "Established"), metadata.get("creationTimestamp", ""), metadata["name"]

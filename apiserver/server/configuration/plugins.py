@@ -1,4 +1,4 @@
-"""Admission plugins that stored objects configure: webhooks and policies, and those that need LimitRanges or quotas."""
+"""Admission plugins that depend on stored objects: webhooks, policies, LimitRanges and ResourceQuotas."""
 
 from __future__ import annotations
 

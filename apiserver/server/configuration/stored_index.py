@@ -16,17 +16,17 @@ from apiserver.objects.meta import Object
 from apiserver.server.registry import Registry
 from apiserver.server.storage import WatchCache
 from kvcluster.errors import KvClusterError
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 
-class Index(Protocol):
+class ObjectIndex(Protocol):
     """Gets every change of the objects. plural: of their resource."""
 
     def set(self, plural: str, namespace: str, name: str, obj: Object | None) -> None:
-        """obj: None if it was deleted."""
+        """Adds or updates an object, or deletes it if `obj` is None."""
 
     def replace(self, plural: str, objects: Iterable[Object]) -> None:
-        """objects: all of the resource."""
+        """Replaces all objects of a resource."""
 
 
 @dataclass(slots=True)
@@ -42,7 +42,7 @@ class _IndexedCache:
 class StoredIndex:
     """Keeps an index current. resources: (group, plural) of its objects. `start` has to return before the first `refresh`."""
 
-    def __init__(self, registry: Registry, index: Index, resources: Sequence[tuple[str, str]]) -> None:
+    def __init__(self, registry: Registry, index: ObjectIndex, resources: Sequence[tuple[str, str]]) -> None:
         self._index = index
         self._registry = registry
         self._resources = resources
@@ -50,7 +50,7 @@ class StoredIndex:
         self._listing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Raises what the store raises."""
+        """Propagates store errors."""
         for group, plural in self._resources:
             cache = await self._registry.cache(self._registry.catalog.builtin(group, "v1", plural))
             self._caches.append(_IndexedCache(plural, cache))
@@ -58,7 +58,7 @@ class StoredIndex:
 
     async def stop(self) -> None:
         if self._listing is not None:
-            await end_tasks([self._listing])
+            await cancel_tasks([self._listing])
 
     def refresh(self) -> None:
         for each in self._caches:

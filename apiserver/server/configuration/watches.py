@@ -1,4 +1,4 @@
-"""Watches the stored objects that configure this server, such as the configurations of webhooks.
+"""Watches the stored objects that configure this server, such as webhook configurations.
 
 An object written through this server takes effect before the client gets the response. One written by another server on the same
 store takes effect when the watch cache receives it.
@@ -15,14 +15,14 @@ from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
-from apiserver.server.storage import Lines, Stored, WatchCache
+from apiserver.server.storage import EncodedLines, Stored, WatchCache
 from kvcluster.errors import KvClusterError
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 
 RETRY_S = 0.5
-"""Pause between two attempts to reach the store."""
+"""The backoff between attempts to reach the store."""
 EFFECT_S = 1.0
 """How long a write waits until it takes effect."""
 
@@ -51,13 +51,13 @@ class ConfigurationWatch:
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Raises what the store raises."""
+        """Propagates store errors."""
         await self._subscribe()
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"watching {self.resource.plural}")
 
     async def stop(self) -> None:
         if self._task is not None:
-            await end_tasks([self._task])
+            await cancel_tasks([self._task])
 
     async def reach(self, revision: int) -> None:
         """Waits until `on_change` was called with the state at this revision, at most EFFECT_S."""
@@ -82,7 +82,7 @@ class ConfigurationWatch:
         except Exception:  # a newer server may have accepted it
             log.exception("%s cannot be used", self.resource.plural)
 
-    def _note_change(self, lines: Lines) -> bool:
+    def _note_change(self, lines: EncodedLines) -> bool:
         self._changed.set()
         return True
 
@@ -149,7 +149,7 @@ class ConfigurationWatches:
         return {watch.resource.storage_prefix: _EffectOfWrites(watch) for watch in self._watches}
 
     async def start(self) -> None:
-        """Raises what the store raises."""
+        """Propagates store errors."""
         for watch in self._watches:
             await watch.start()
 

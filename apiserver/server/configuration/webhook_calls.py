@@ -1,6 +1,6 @@
-"""Calls webhooks: sends a review to the URL or the Service that a configuration names.
+"""The HTTP client for admission and conversion webhooks: posts a review to a URL or a Service.
 
-Source of texts: Kubernetes client-go rest/request.go, apimachinery api/errors (NewGenericServerResponse).
+Source of the messages: Kubernetes client-go rest/request.go, apimachinery api/errors (NewGenericServerResponse).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from apiserver.objects.meta import Object, encode, parse_json
 from apiserver.server.admission import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
 
-MAX_ANSWER_BYTES = 64 * 1024 * 1024
+MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 """Limit of a response. It is high because a conversion webhook responds with a whole list."""
 _HEADERS = {
     "Accept": "application/json, */*",
@@ -36,7 +36,7 @@ _STATUSES = {
     504: "the server was unable to return a response in the time allotted, but may still be processing the request",
 }
 MAX_IDLE = 64
-"""Number of connections that are kept for later calls."""
+"""The number of idle connections in the pool."""
 
 
 class WebhookCalls:
@@ -47,7 +47,7 @@ class WebhookCalls:
         self._idle: list[tuple[tuple[Upstream, str], aiohttp.ClientSession]] = []  # each with one connection
 
     async def __call__(self, client: Object, review: Object, timeout_s: float) -> object:
-        """The decoded body of the answer. client: a `clientConfig`. Raises CallError."""
+        """The decoded body of the response. client: a `clientConfig`. Raises CallError."""
         service, body = client.get("service"), encode(review)
         query = f"?timeout={timeout_s:g}s"
         url = str(client["url"]) if service is None else _service_url(service)
@@ -72,7 +72,7 @@ class WebhookCalls:
         raise CallError(f'Post "{url}{query}": {why}')
 
     async def _post(self, upstream: Upstream, authorities: str, url: str, body: bytes) -> tuple[int, bytes]:
-        """(status, body) of the answer. authorities: see `tls_context`. Raises ValueError for some that are none."""
+        """Returns the status and body of the response. `authorities` is a caBundle; raises ValueError if it is invalid."""
         key = (upstream, authorities)
         at = next((at for at, (known, _) in enumerate(self._idle) if known == key), None)
         if at is not None:
@@ -117,8 +117,8 @@ async def _receive(response: aiohttp.ClientResponse) -> bytes:
     async for piece in response.content.iter_any():
         pieces.append(piece)
         size += len(piece)
-        if size > MAX_ANSWER_BYTES:
-            raise ValueError(f"the answer is longer than {MAX_ANSWER_BYTES} bytes")
+        if size > MAX_RESPONSE_BYTES:
+            raise ValueError(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
     return b"".join(pieces)
 
 

@@ -1,21 +1,21 @@
-"""Lets tests inspect the requests to an API server, and make requests fail.
+"""Fault injection and the request log: tests can make API requests fail, and inspect them.
 
-    traffic = Traffic(server, clock)
-    traffic.faults.fail(verb="create", resource="jobs", status=500, times=2)
-    traffic.requests.count(verb="create", resource="jobs")
+    injector = FaultInjector(server, clock)
+    injector.faults.fail(verb="create", resource="jobs", status=500, times=2)
+    injector.requests.count(verb="create", resource="jobs")
 
-interceptor  connects the journal and the faults to a server
+interceptor  attaches the request log and the faults to a server
 request_log  records the requests
-faults      makes requests fail, wait or break
-watches     makes watches break, expire, or get their events late
-matching    selects requests by verb, resource, name and client
-rules       how often and how long a fault applies
-rejections    the errors that Kubernetes sends for each status
-streams     response bodies that break or wait
-contents    reads the objects in bodies
+faults       fails, delays, hangs or cuts requests
+watches      drops or expires watches, or delays their events
+matching     selects requests by verb, resource, name and client
+rules        how often and for how long a fault applies
+rejections   the errors that Kubernetes sends for each status code
+streams      response bodies that are cut or delayed
+contents     decodes the objects in request and response bodies
 """
 
-from apiserver.server.fault_injection.faults import Faults
-from apiserver.server.fault_injection.interceptor import Traffic
-from apiserver.server.fault_injection.request_log import Journal, LoggedRequest
+from apiserver.server.fault_injection.faults import ApiFaults
+from apiserver.server.fault_injection.interceptor import ApiFaultInjector
+from apiserver.server.fault_injection.request_log import LoggedRequest, RequestLog
 from apiserver.server.fault_injection.rules import FaultRule

@@ -1,4 +1,4 @@
-"""Reads the objects in the bodies of requests and responses, in each format that the server speaks."""
+"""Decodes the objects in request and response bodies, in every media type that the server supports."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ def find_metadata(body: bytes, media_type: str = "") -> dict[str, Any]:
 
 
 async def read_body(request: Request) -> None:
-    """Waits for the body, if it has not arrived yet. Raises StatusError for one that is too large."""
+    """Waits for the body, if it has not arrived yet. Raises StatusError if it is too large."""
     if request.unread is not None:
         unread, request.unread = request.unread, None
         request.body = await unread()
 
 
 def object_name(info: RequestInfo, query: Mapping[str, str], body: bytes = b"", media_type: str = "") -> str:
-    """The name of the object that a request is for. "": a collection, or a name that the server generates."""
+    """The name of the object that a request is for; "" for a collection, or if the server generates the name."""
     if info.name:
         return info.name
     if info.verb != "create":
@@ -36,5 +36,5 @@ def object_name(info: RequestInfo, query: Mapping[str, str], body: bytes = b"", 
 
 
 def sent_name(request: Request) -> str:
-    """See `object_name`. The request's body must have been read."""
+    """The `object_name` of a request whose body has been read."""
     return object_name(request.info, request.query, request.body, request.headers.get("content-type", ""))

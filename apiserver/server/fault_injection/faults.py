@@ -1,11 +1,12 @@
-"""Makes requests fail, wait or break. Each fault selects requests by verb, resource, name or client.
+"""Fault injection for API requests: errors, latency, hangs and broken connections.
 
     faults.fail(verb="create", resource="jobs", status=500, times=2)
     with faults.delay(5, user_agent="my-operator"):
         ...
 
-matching.py describes how requests are selected, rules.py how long a rule lasts. If several rules apply to a request, the oldest
-comes first. It either delays the request and passes it on to the next one, or responds itself.
+Each fault selects requests by verb, resource, name or client (matching.py); rules.py describes how long a rule lasts.
+If several rules match a request, the oldest runs first. It either delays the request and passes it on to the next rule,
+or responds itself.
 """
 
 from __future__ import annotations
@@ -17,17 +18,23 @@ from typing import Unpack
 from apiserver.errors import StatusError
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.rejections import build_rejection
-from apiserver.server.fault_injection.rules import Act, Chance, FaultRule, RequestRule, TimerClock
+from apiserver.server.fault_injection.rules import Act, FaultClock, FaultMatch, FaultRule, RequestRule
 from apiserver.server.fault_injection.streams import CutBody
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
 
 
-class Faults:
-    """An Interceptor. registry: the server's. clock: measures delays. seed: for `probability`."""
+class ApiFaults:
+    """An Interceptor that injects faults into the requests to one API server.
 
-    def __init__(self, registry: Registry, clock: TimerClock, seed: int = 0) -> None:
+    Args:
+        registry: The server's registry.
+        clock: The clock that times delays.
+        seed: The random seed for faults with a `probability`.
+    """
+
+    def __init__(self, registry: Registry, clock: FaultClock, seed: int = 0) -> None:
         self._registry = registry
         self._clock = clock
         self._random = Random(seed)
@@ -36,7 +43,7 @@ class Faults:
 
     @property
     def are_active(self) -> bool:
-        """Whether there are any for requests."""
+        """Whether any fault rule for requests is active. Watch faults do not count."""
         return bool(self._rules)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
@@ -46,14 +53,14 @@ class Faults:
     async def _pass(self, request: Request, serve: Serve, rules: tuple[RequestRule, ...]) -> Response:
         """Passes the request to the first rule that applies; the rule may pass it on to the rules after it."""
         try:
-            for place, rule in enumerate(rules, 1):
+            for index, rule in enumerate(rules, 1):
                 if await rule.try_match(request):
-                    return await rule.answer(request, partial(self._pass, serve=serve, rules=rules[place:]))
+                    return await rule.respond(request, partial(self._pass, serve=serve, rules=rules[index:]))
         except StatusError as error:  # the body cannot be read
             return error_response(error, request.headers.get("accept", ""))
         return await serve(request)
 
-    def _add(self, title: str, act: Act, requests: Chance) -> FaultRule:
+    def _add(self, title: str, act: Act, requests: FaultMatch) -> FaultRule:
         rule = RequestRule(title, act, self._forget, self._random, self._registry.catalog, **requests)
         self._rules = (*self._rules, rule)
         return rule
@@ -61,7 +68,7 @@ class Faults:
     def _forget(self, rule: FaultRule) -> None:
         self._rules = tuple(each for each in self._rules if each is not rule)
 
-    # ---- the faults ----
+    # ---- request faults ----
 
     def fail(
         self,
@@ -70,12 +77,24 @@ class Faults:
         reason: str = "",
         message: str = "",
         retry_after: int | None = None,
-        **requests: Unpack[Chance],
+        **requests: Unpack[FaultMatch],
     ) -> FaultRule:
-        """The server responds with an error and does nothing else.
+        """Makes matching requests fail with an error response, without serving them.
 
-        status: of HTTP, such as 409 or 503. reason, message: by default as Kubernetes sends them. retry_after: seconds after
-        which the client may try again. Raises ValueError for a wrong argument, as all faults do.
+        Use it to test retries, backoff and the handling of conflicts.
+
+        Args:
+            status: The HTTP status code, such as 409 or 503.
+            reason: The reason in the Status object. By default, the one that Kubernetes sends.
+            message: The message in the Status object. By default, the one that Kubernetes sends.
+            retry_after: The Retry-After header, in seconds.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
         """
         make_error = build_rejection(status, reason, message, retry_after)
 
@@ -85,8 +104,21 @@ class Faults:
 
         return self._add(f"fail {status}", act, requests)
 
-    def delay(self, seconds: float, **requests: Unpack[Chance]) -> FaultRule:
-        """The server begins to serve the request later; at the latest when the rule ends."""
+    def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule:
+        """Delays matching requests before they are served, at most until the rule ends.
+
+        Use it to test a client against a slow server.
+
+        Args:
+            seconds: The delay, in seconds of the cluster's clock.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
         _check_delay(seconds)
 
         async def act(rule: RequestRule, request: Request, serve: Serve) -> Response:
@@ -95,8 +127,20 @@ class Faults:
 
         return self._add(f"delay {seconds:g}", act, requests)
 
-    def hang(self, **requests: Unpack[Chance]) -> FaultRule:
-        """The server begins to serve the request when the rule ends. After a minute of real time, it answers with 504."""
+    def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+        """Blocks matching requests until the rule ends, and then serves them.
+
+        Use it to test client timeouts, or to force a race. After a minute of real time, the server responds with 504.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
 
         async def act(rule: RequestRule, request: Request, serve: Serve) -> Response:
             await rule.hold(self._clock)
@@ -104,8 +148,20 @@ class Faults:
 
         return self._add("hang", act, requests)
 
-    def cut(self, **requests: Unpack[Chance]) -> FaultRule:
-        """The server does what it was asked for, but the connection breaks in the middle of the response."""
+    def cut(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+        """Serves matching requests, but breaks the connection in the middle of the response.
+
+        Use it to test that retries are idempotent: the write takes effect, but the client does not learn that.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
 
         async def act(rule: RequestRule, request: Request, serve: Serve) -> Response:
             response = await serve(request)
@@ -113,36 +169,84 @@ class Faults:
 
         return self._add("cut", act, requests)
 
-    # ---- faults of watches ----
+    # ---- watch faults ----
 
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule:
-        """Cuts the connections of the watches that are running."""
+        """Breaks the connections of the matching watches that are open now.
+
+        Use it to test that a client reconnects and resumes its watch.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The rule, which has already ended. Its `hits` is the number of dropped watches.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
         return self._watches.drop(**watches)
 
     async def expire_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule:
-        """Makes every resourceVersion up to now too old: running watches end with 410, and new ones that begin there fail.
+        """Expires every resourceVersion up to now for matching watches, as a compaction does.
 
-        A client has to list again. Until the rule ends, the old versions stay expired.
+        Use it to test that a client relists. Open watches fail with 410, and so do new watches that start at an expired
+        resourceVersion, until the rule ends.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
         """
         return await self._watches.expire(**watches)
 
     def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> FaultRule:
-        """Watches get each event this much later. Events that are still delayed when the rule ends are sent at once."""
+        """Delays each event of matching watches.
+
+        Use it to test a controller whose informer cache lags. Events that are still delayed when the rule ends are sent
+        at once.
+
+        Args:
+            seconds: The delay, in seconds of the cluster's clock.
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
         _check_delay(seconds)
         return self._watches.hold(f"delay_watches {seconds:g}", seconds, **watches)
 
     def hold_events(self, **watches: Unpack[WatchMatch]) -> FaultRule:
-        """Watches get no events until the rule ends; then they get all of them, in order."""
+        """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
+
+        Use it to test a controller with a stale informer cache.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
         return self._watches.hold("hold_events", None, **watches)
 
     def clear(self) -> None:
-        """Ends all rules."""
+        """Ends all fault rules. Delayed and hanging requests are then served."""
         for rule in self._rules:
             rule.end()
         self._watches.clear()
 
     def reject(self) -> None:
-        """Ends all rules. Waiting requests get an error, because they could change the state of the next test."""
+        """Ends all rules and fails the waiting requests, which could otherwise change the state of the next test."""
         for rule in self._rules:
             rule.reject()
         self._watches.clear()

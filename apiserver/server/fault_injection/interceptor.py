@@ -1,4 +1,4 @@
-"""Connects the journal and the faults to a server."""
+"""Attaches the request log and the faults to an API server, as its request interceptor."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from apiserver.server.fault_injection.faults import Faults
-from apiserver.server.fault_injection.request_log import Journal
-from apiserver.server.fault_injection.rules import TimerClock
+from apiserver.server.fault_injection.faults import ApiFaults
+from apiserver.server.fault_injection.request_log import RequestLog
+from apiserver.server.fault_injection.rules import FaultClock
 from apiserver.server.http import Interceptor, Request, Response, Serve
 from apiserver.server.registry import Registry
 
 
-class Server(Protocol):
-    """An ApiServer."""
+class InterceptableServer(Protocol):
+    """What a FaultInjector needs of an ApiServer."""
 
     interceptor: Interceptor | None
 
@@ -22,18 +22,31 @@ class Server(Protocol):
     def registry(self) -> Registry: ...
 
 
-class Traffic:
-    """The journal and the faults of one server, from now on until `detach`. The journal contains the effects of faults.
+class ApiFaultInjector:
+    """The request log and the faults of one API server, from construction until `detach`.
 
-    clock: for the times in the journal, and for delays. seed: for faults with a probability. on_delete: called before a DELETE
-    request is served.
+    The request log shows the effects of faults.
+
+    Args:
+        server: The API server whose requests are intercepted.
+        clock: The clock for timestamps in the request log, and for delays.
+        seed: The random seed for faults with a probability.
+        on_delete: Called before a DELETE request is served.
+
+    Attributes:
+        requests: The request log.
+        faults: The methods that inject faults.
     """
 
     def __init__(
-        self, server: Server, clock: TimerClock, seed: int = 0, on_delete: Callable[[], object] = lambda: None
+        self,
+        server: InterceptableServer,
+        clock: FaultClock,
+        seed: int = 0,
+        on_delete: Callable[[], object] = lambda: None,
     ) -> None:
-        self.requests = Journal(server.registry, clock)
-        self.faults = Faults(server.registry, clock, seed)
+        self.requests = RequestLog(server.registry, clock)
+        self.faults = ApiFaults(server.registry, clock, seed)
         self._server = server
         self._on_delete = on_delete
         server.interceptor = self
@@ -44,6 +57,6 @@ class Traffic:
         return await self.requests(request, partial(self.faults, serve=serve))
 
     def detach(self) -> None:
-        """Ends all faults, and leaves the server as it was. The journal can still be read."""
+        """Ends all faults and stops intercepting requests. The request log can still be read."""
         self.faults.clear()
         self._server.interceptor = None

@@ -1,15 +1,15 @@
-"""Selects requests, for faults and for queries of the journal.
+"""Request matchers, for fault rules and for queries of the request log.
 
     verb="create", resource="jobs"                     POST of a job
     resource="pods/status", namespace="shop"           everything done to the status of the pods there
     resource="deploy"                                  a resource has all the names that kubectl knows
-    resource="widgets.example.com", name="blue-*"      `*` stands for any text, in every field
-    user_agent="my-operator"                           the program my-operator, in any version
+    resource="widgets.example.com", name="blue-*"      `*` is a wildcard in every field
+    user_agent="my-operator"                           the client my-operator, in any version
 
-As in roles, "pods" does not cover "pods/status", and "pods/*" covers pods and all their subresources. A matcher without fields
-covers every request, including those for discovery and /version, which name no resource.
+As in RBAC rules, "pods" does not cover "pods/status", and "pods/*" covers pods and all their subresources. A matcher without
+fields covers every request, including those for discovery and /version, which name no resource.
 
-The scheduler, the controllers and the nodes of the cluster itself are covered only if `user_agent` names them.
+The cluster's own scheduler, controllers and nodes are covered only if `user_agent` names them.
 """
 
 from __future__ import annotations
@@ -25,11 +25,14 @@ from apiserver.server.http import RequestInfo
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
 OWN_VERSION = "/kvcluster/"
-"""A part of the user agents of the cluster's own parts, such as "kube-controller-manager/kvcluster/job-controller"."""
+"""Marks the user agents of built-in components, such as "kube-controller-manager/kvcluster/job-controller"."""
 
 
 class Match(TypedDict, total=False):
-    """Selects requests. By default all, except those of the cluster's own parts. `*` stands for any text, in every field."""
+    """Keyword arguments that select requests.
+
+    By default all requests match, except those of the cluster's own components. `*` is a wildcard in every field.
+    """
 
     verb: Literal[Verb, "*", "delete*"]
     """get, list, watch, create, update, patch, delete or deletecollection."""
@@ -38,11 +41,11 @@ class Match(TypedDict, total=False):
     subresource: str
     """Another way to name a subresource, such as "status"."""
     namespace: str
-    """Of the object."""
+    """The namespace of the object."""
     name: str
-    """Of the object."""
+    """The name of the object."""
     user_agent: str
-    """The program, with or without its version."""
+    """The client's User-Agent, with or without its version."""
 
 
 def is_own(user_agent: str) -> bool:
@@ -50,8 +53,8 @@ def is_own(user_agent: str) -> bool:
     return OWN_VERSION in f"{user_agent}/"
 
 
-class Matcher:
-    """Raises ValueError for a verb that does not exist, and for a resource that is not served."""
+class RequestMatcher:
+    """A compiled `Match`. Raises ValueError for an unknown verb, and for a resource that is not served."""
 
     __slots__ = ("text", "names_objects", "_agent", "_name", "_namespace", "_resource", "_subresource", "_verb")
 
@@ -66,8 +69,8 @@ class Matcher:
         name: str = "",
         user_agent: str = "",
     ) -> None:
-        plural, _, part = resource.partition("/")
-        if part and subresource:
+        plural, _, suffix = resource.partition("/")
+        if suffix and subresource:
             raise ValueError(
                 f"resource {resource!r} names a subresource already; leave out subresource={subresource!r}"
             )
@@ -84,13 +87,15 @@ class Matcher:
         """Whether the matcher needs the name of the object."""
         self._verb = _compile(verb)
         self._resource = _compile(plural)
-        self._subresource = _compile(part or subresource)
+        self._subresource = _compile(suffix or subresource)
         self._namespace = _compile(namespace)
         self._name = _compile(name)
         self._agent = _compile(user_agent)
 
     def covers(self, info: RequestInfo, user_agent: str, read_name: Callable[[], str]) -> bool:
-        """Whether a request matches. read_name: returns the object's name; only called if necessary, since it may read a body."""
+        """Whether a request matches. `read_name` returns the object's name; it is called lazily, since it may decode a
+        body.
+        """
         if self._agent is None:
             if is_own(user_agent):
                 return False
@@ -113,17 +118,17 @@ class Matcher:
 
 
 def _compile(pattern: str) -> Callable[[str], bool] | None:
-    """None: everything matches."""
+    """Compiles a wildcard pattern. Returns None for the empty pattern, which matches everything."""
     if not pattern:
         return None
     if "*" not in pattern:
         return pattern.__eq__
-    expression = re.compile(".*".join(re.escape(part) for part in pattern.split("*")), re.DOTALL)
+    expression = re.compile(".*".join(re.escape(suffix) for suffix in pattern.split("*")), re.DOTALL)
     return lambda text: expression.fullmatch(text) is not None
 
 
 def _find_plural(name: str, catalog: Catalog) -> str:
-    """The plural of a resource that kubectl knows by this name. Raises ValueError, which names similar resources."""
+    """Resolves any name that kubectl accepts to the resource's plural. Raises ValueError with suggestions."""
     known: dict[str, str] = {}
     for resource in catalog.resources():
         known[f"{resource.plural}.{resource.group}"] = f"{resource.plural}.{resource.group}"

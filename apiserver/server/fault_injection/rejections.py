@@ -1,4 +1,4 @@
-"""The errors of injected faults: for each HTTP status, the error that Kubernetes sends for such a request."""
+"""Injected errors: for each HTTP status code, the Status that Kubernetes sends for such a request."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, authorization_request
 
 INJECTED = "a fault that was asked for"
-"""Replaces the reason in messages of Kubernetes."""
+"""Stands in for the cause in the messages of Kubernetes."""
 RETRY_AFTER_S = 1
 
 
@@ -84,9 +84,10 @@ ERRORS: dict[int, MakeError] = {
 
 
 def build_rejection(status: int, reason: str, message: str, retry_after_s: int | None) -> MakeError:
-    """Returns a function that makes the error for a request. reason, message: "": as Kubernetes sends them.
+    """Returns a function that builds the error for a request. Raises ValueError for an invalid argument.
 
-    retry_after_s: the header Retry-After, which a 429 always has. Raises ValueError for a wrong argument.
+    An empty `reason` or `message` means the one that Kubernetes sends. `retry_after_s` is the Retry-After header, which
+    a 429 always has.
     """
     if status not in ERRORS:
         raise ValueError(f"status {status!r}: an API server fails with one of {', '.join(map(str, ERRORS))}")

@@ -1,12 +1,13 @@
-"""The journal: records the requests to the API server, for the assertions of a test.
+"""The request log: records the requests to the API server, for assertions in tests.
 
     requests.count(verb="create", resource="jobs")               # how many
-    requests.filter(user_agent="my-operator")                    # which ones, the oldest first
+    requests.filter(user_agent="my-operator")                    # which ones, oldest first
     await requests.wait(verb="patch", resource="deployments")    # waits until there is one
     print(requests.tail())                                       # the last ones as a table
 
-A request is in the journal as soon as its response begins. A request that got no response, because its client hung up or it timed
-out, has status 0. The requests of the cluster's own scheduler, controllers and nodes do not displace those of others.
+A request is logged as soon as its response begins. A request without a response, because its client disconnected or it
+timed out, has status 0. Requests of the cluster's own scheduler, controllers and nodes do not evict those of other
+clients.
 """
 
 from __future__ import annotations
@@ -18,31 +19,43 @@ from typing import Any, Unpack
 
 from apiserver.objects.meta import format_local_time, format_micro_time
 from apiserver.server.fault_injection.contents import find_metadata, object_name
-from apiserver.server.fault_injection.matching import Match, Matcher, is_own
+from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_own
 from apiserver.server.http import Request, Response, Serve, decode_content
 from apiserver.server.registry import Registry
 from kvcluster.timing.clock import Clock
 
 MAX_REQUESTS = 10_000
-"""The number of requests that are kept, and as many of the cluster's own parts. Then the oldest is dropped."""
+"""How many requests are kept, plus as many of the cluster's own components. Beyond that the oldest is dropped."""
 MAX_CONTENT_BYTES = 32 * 1024 * 1024
-"""Size of the bodies that are kept. Then the oldest are dropped."""
+"""The total size of the bodies that are kept. Beyond it the oldest bodies are dropped."""
 
 
 class LoggedRequest:
-    """A request and how it was answered.
+    """An entry in the request log: one request and the status of its response.
 
-    number       counts all requests
-    time_s       time of arrival, in seconds since the epoch; duration_s: until the response began. Both by the cluster's clock
-    verb, group, resource, subresource, namespace, name     as in roles; "" for a request that names no resource
-    method, path, query, user, user_agent                   as sent; user: the name
-    status       the HTTP status; 0: there was no response
-    faults       the faults that applied to it, such as "fail 500"; for a watch also later ones
+    The `filter` and `wait` methods of the request log return these. Use them to assert what a client sent.
+
+    Attributes:
+        number: The sequence number among all requests, in order of arrival.
+        time_s: The time of arrival, in seconds since the epoch, by the cluster's clock.
+        duration_s: The seconds until the response began, by the cluster's clock.
+        verb: The verb, as in RBAC rules.
+        group: The API group.
+        resource: The resource's plural; "" for a non-resource request.
+        subresource: The subresource, or "".
+        namespace: The namespace, or "".
+        method: The HTTP method.
+        path: The URL path.
+        query: The query parameters.
+        user: The name of the user.
+        user_agent: The User-Agent header.
+        status: The HTTP status code; 0 if there was no response.
+        faults: The faults that were injected, such as "fail 500"; for a watch, also later ones.
     """
 
     __slots__ = (
         "number", "time_s", "duration_s", "status", "method", "path", "query", "user", "user_agent", "info", "faults",
-        "verb", "group", "resource", "namespace", "subresource", "_body", "_media_type", "_answer",
+        "verb", "group", "resource", "namespace", "subresource", "_body", "_media_type", "_response_body",
     )  # fmt: skip
 
     def __init__(
@@ -64,55 +77,76 @@ class LoggedRequest:
         self._body: bytes | None = request.body
         # The object that was written. Usually the watch cache has the same bytes.
         is_write = response is not None and request.method != "GET" and response.status < 300
-        self._answer: bytes | None = response.body if is_write and response is not None else b""
+        self._response_body: bytes | None = response.body if is_write and response is not None else b""
 
     @property
     def name(self) -> str:
-        """For a create, the name in the body, or the name that the server has generated."""
+        """The name of the object. For a create, it is the name in the body, or the one that the server generated."""
         name = object_name(self.info, self.query, self._body or b"", self._media_type)
         return name if name or self.verb != "create" else str(self.written.get("name", ""))
 
     @property
-    def program(self) -> str:
-        """The user agent without version and system; the user's name if there is none."""
+    def client(self) -> str:
+        """The product in the user agent, without version and platform; the username if there is no user agent."""
         return self.user_agent.partition("/")[0] or self.user
 
-    def matches(self, matcher: Matcher) -> bool:
-        """Whether a matcher selects this request."""
+    def matches(self, matcher: RequestMatcher) -> bool:
+        """Tests this request against a matcher.
+
+        Args:
+            matcher: The compiled selection.
+
+        Returns:
+            Whether the matcher selects this request.
+        """
         return matcher.covers(self.info, self.user_agent, lambda: self.name)
 
     @property
     def written(self) -> dict[str, Any]:
-        """The metadata of the object that a write has returned; {} for other requests, and if it is no longer kept."""
-        return find_metadata(self._answer) if self._answer else {}
+        """The metadata of the object that a write returned; {} for other requests, or if the body was dropped."""
+        return find_metadata(self._response_body) if self._response_body else {}
 
     @property
     def body(self) -> bytes:
-        """The body as it was sent. Raises LookupError if it is no longer kept."""
+        """The request body as it was sent.
+
+        Raises:
+            LookupError: The body was dropped to save memory.
+        """
         if self._body is None:
-            raise LookupError(f"the journal has forgotten this body: it keeps {MAX_CONTENT_BYTES >> 20} MiB of them")
+            raise LookupError(
+                f"the request log has dropped this body: it keeps {MAX_CONTENT_BYTES >> 20} MiB of bodies"
+            )
         return self._body
 
     def json(self) -> Any:
-        """The body, decoded from JSON, YAML or protobuf. Raises LookupError, and ValueError for a body in another format."""
+        """Decodes the request body from JSON, YAML or protobuf.
+
+        Returns:
+            The decoded object or patch.
+
+        Raises:
+            LookupError: The body was dropped to save memory.
+            ValueError: The body has another format.
+        """
         return decode_content(self.body, self._media_type)
 
     @property
     def kept_bytes(self) -> int:
-        """Size of the bodies that are kept."""
-        return len(self._body or b"") + len(self._answer or b"")
+        """The size in bytes of the request and response bodies that this entry keeps."""
+        return len(self._body or b"") + len(self._response_body or b"")
 
     def forget_bodies(self) -> None:
-        """Frees the memory of the bodies. `body` and `json` raise LookupError then."""
-        self._body = self._answer = None
+        """Drops the bodies to save memory. Afterwards `body` and `json` raise LookupError."""
+        self._body = self._response_body = None
 
     @property
     def cells(self) -> tuple[str, ...]:
-        """The request's row in `Journal.tail`. It contains nothing from the bodies, which may be secret."""
+        """The request's row in `RequestLog.tail`. It omits the bodies, which may be secret."""
         resource = f"{self.resource}/{self.subresource}" if self.subresource else self.resource
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
         return (
-            format_local_time(self.time_s)[11:], self.program, self.verb, resource or self.path, name,
+            format_local_time(self.time_s)[11:], self.client, self.verb, resource or self.path, name,
             str(self.status or "none"), ", ".join(self.faults),
         )  # fmt: skip
 
@@ -128,14 +162,22 @@ class LoggedRequest:
         )
 
 
-class Journal:
-    """An Interceptor. registry: the server's. size: the number of requests that are kept."""
+class RequestLog:
+    """An Interceptor that records the requests to an API server.
+
+    Query it to assert which requests a client made, or to wait for one.
+
+    Args:
+        registry: The server's registry.
+        clock: The clock for timestamps and durations.
+        size: The number of requests that are kept.
+    """
 
     def __init__(self, registry: Registry, clock: Clock, size: int = MAX_REQUESTS) -> None:
         self._registry = registry
         self._clock = clock
         self._number = 0
-        self._waiting: dict[int, tuple[float, Request]] = {}  # without a response yet, with their time of arrival
+        self._waiting: dict[int, tuple[float, Request]] = {}  # in flight, with the time of arrival
         self._requests: deque[LoggedRequest] = deque(maxlen=size)
         self._own: deque[LoggedRequest] = deque(maxlen=size)
         self._with_bodies: deque[LoggedRequest] = deque()
@@ -167,35 +209,66 @@ class Journal:
                 oldest = self._with_bodies.popleft()
                 self._kept_bytes -= oldest.kept_bytes
                 oldest.forget_bodies()
-        self._has_grown.set()  # wakes those who wait now
+        self._has_grown.set()  # wakes the current waiters
         self._has_grown.clear()
 
     # ---- queries ----
 
     def __iter__(self) -> Iterator[LoggedRequest]:
-        """The oldest first, without those of the cluster's own parts."""
+        """Iterates over the requests, oldest first, without those of the cluster's own components."""
         return iter(_in_order(self._requests))
 
     def __len__(self) -> int:
         return len(self._requests)
 
     def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
-        """The requests that match, the oldest first. Raises ValueError for an unknown verb or resource."""
-        return self._find(Matcher(self._registry.catalog, **match))
+        """Finds logged requests.
 
-    def _find(self, matcher: Matcher) -> list[LoggedRequest]:
+        Args:
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The matching requests, oldest first.
+
+        Raises:
+            ValueError: The verb or the resource is unknown.
+        """
+        return self._find(RequestMatcher(self._registry.catalog, **match))
+
+    def _find(self, matcher: RequestMatcher) -> list[LoggedRequest]:
         return [each for each in _in_order((*self._requests, *self._own)) if each.matches(matcher)]
 
     def count(self, **match: Unpack[Match]) -> int:
-        """The number of requests that match. Raises ValueError for an unknown verb or resource."""
+        """Counts logged requests.
+
+        Args:
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The number of matching requests.
+
+        Raises:
+            ValueError: The verb or the resource is unknown.
+        """
         return len(self.filter(**match))
 
     def __str__(self) -> str:
         return self.tail()
 
     def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
-        """The last requests that match, at most `count`, as a table. Status "none": there is no response, or not yet."""
-        matcher = Matcher(self._registry.catalog, **match)
+        """Formats the most recent requests as a table, for debugging.
+
+        Args:
+            count: The maximum number of rows.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The table. The status "none" means that there is no response, or none yet.
+
+        Raises:
+            ValueError: The verb or the resource is unknown.
+        """
+        matcher = RequestMatcher(self._registry.catalog, **match)
         waiting = [LoggedRequest(number, time_s, 0.0, each, None) for number, (time_s, each) in self._waiting.items()]
         found = _in_order([*self._find(matcher), *(each for each in waiting if each.matches(matcher))])[-count:]
         rows = [("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT"), *(each.cells for each in found)]
@@ -203,11 +276,21 @@ class Journal:
         return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
 
     async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
-        """Waits until `count` requests match, and returns all that do. Those that came before the call count, too.
+        """Waits until enough requests match. Requests from before the call count too.
 
-        timeout_s: in real time. Raises TimeoutError, which lists the last requests.
+        Args:
+            count: The number of requests to wait for.
+            timeout_s: The timeout, in seconds of real time.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            All matching requests, oldest first.
+
+        Raises:
+            TimeoutError: Too few requests arrived. The message lists the most recent requests.
+            ValueError: The verb or the resource is unknown.
         """
-        matcher = Matcher(self._registry.catalog, **match)
+        matcher = RequestMatcher(self._registry.catalog, **match)
         try:
             async with asyncio.timeout(timeout_s):
                 while len(found := self._find(matcher)) < count:
@@ -220,7 +303,7 @@ class Journal:
         return found
 
     def clear(self) -> None:
-        """Forgets all requests."""
+        """Removes all requests from the log."""
         self._requests.clear()
         self._own.clear()
         self._with_bodies.clear()

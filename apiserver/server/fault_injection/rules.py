@@ -1,6 +1,6 @@
-"""A rule applies a fault to matching requests, until it ends.
+"""Fault rules: each applies a fault to matching requests until it ends.
 
-with faults.fail(verb="create", resource="jobs"):   # until the block ends
+with faults.fail(verb="create", resource="jobs"):   # until the block exits
     ...
 faults.fail(verb="list", times=2)                   # until two requests have failed
 rule = faults.delay(5)                              # until rule.end() or faults.clear()
@@ -16,42 +16,45 @@ from typing import Protocol, Self, Unpack
 from apiserver.errors import service_unavailable
 from apiserver.objects.kinds import Catalog
 from apiserver.server.fault_injection.contents import read_body, sent_name
-from apiserver.server.fault_injection.matching import Match, Matcher
+from apiserver.server.fault_injection.matching import Match, RequestMatcher
 from apiserver.server.http import Request, Response, Serve
 from kvcluster.timing.clock import Clock
 
 
-class TimerHandle(Protocol):
+class CancellableTimer(Protocol):
     def cancel(self) -> object: ...
 
 
-class TimerClock(Clock, Protocol):
+class FaultClock(Clock, Protocol):
     """A clock with timers, such as those of apiserver.client."""
 
-    def call_later(self, delay_s: float, callback: Callable[..., object]) -> TimerHandle: ...
+    def call_later(self, delay_s: float, callback: Callable[..., object]) -> CancellableTimer: ...
 
 
-class Chance(Match, total=False):
-    """Selects requests, and to which of them a fault applies; by default to all, except those of the cluster's own parts.
+class FaultMatch(Match, total=False):
+    """Keyword arguments that select the requests into which a fault is injected, and how often.
 
-    `*` stands for any text in the fields that are texts.
+    By default all requests match, except those of the cluster's own components. `*` is a wildcard in every string
+    field.
     """
 
     nth: int
-    """Only to the nth one; 1 is the first."""
+    """Applies the fault only to the nth matching request; 1 is the first."""
     times: int
-    """To this many, then the rule ends."""
+    """Applies the fault to this many requests, and then ends the rule."""
     probability: float
-    """To each one with this probability, above 0 and up to 1."""
+    """Applies the fault to each matching request with this probability, above 0 and up to 1."""
 
 
 class FaultRule:
-    """Ends with its `with` block, by `end`, or when `times` is used up.
+    """An injected fault. It ends when its `with` block exits, when `end` is called, or after `times` requests.
 
-    hits: the number of requests that the rule has applied to; for delayed watches, the number of events.
+    Attributes:
+        hits: The number of requests that the rule has applied to; for delayed watches, the number of events.
+        is_over: Whether the rule has ended.
     """
 
-    def __init__(self, title: str, matcher: Matcher, forget: Callable[[FaultRule], object]) -> None:
+    def __init__(self, title: str, matcher: RequestMatcher, forget: Callable[[FaultRule], object]) -> None:
         self.hits = 0
         self.is_over = False
         self.title = title
@@ -61,13 +64,18 @@ class FaultRule:
 
     def hit(self, count: int = 1) -> None:
         self.hits += count
-        self._was_hit.set()  # wakes those who wait now
+        self._was_hit.set()  # wakes the current waiters
         self._was_hit.clear()
 
     async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
-        """Waits until the rule has this many hits, for example until a request hangs.
+        """Waits until the rule has been applied, for example until a request hangs.
 
-        timeout_s: in real time. Raises TimeoutError.
+        Args:
+            hits: The number of hits to wait for, counted from the start of the rule.
+            timeout_s: The timeout, in seconds of real time.
+
+        Raises:
+            TimeoutError: The rule had too few hits within the timeout.
         """
         try:
             async with asyncio.timeout(timeout_s):
@@ -77,7 +85,7 @@ class FaultRule:
             raise TimeoutError(f"{self} did not reach {hits} hits within {timeout_s:g} s") from None
 
     def end(self) -> None:
-        """Ends the fault. Safe to call twice."""
+        """Ends the fault, and releases the requests or events that it holds. This method is idempotent."""
         if not self.is_over:
             self.is_over = True
             self._forget(self)
@@ -97,15 +105,17 @@ Act = Callable[["RequestRule", Request, Serve], Awaitable[Response]]
 
 
 class RequestRule(FaultRule):
-    """A rule for single requests.
+    """A fault rule for single requests. `nth`, `times`, `probability` and `match` are the fields of `FaultMatch`.
 
-    title    of the fault, for the journal and for users
-    act      makes the response
-    forget   called when the rule ends
-    random   decides by `probability`
-    catalog  the served resources
+    Args:
+        title: Names the fault in the request log and in messages.
+        act: Produces the response.
+        forget: Called when the rule ends.
+        random: The source of randomness for `probability`.
+        catalog: The served resources.
 
-    nth, times, probability, match: see Chance. Raises ValueError for a wrong argument.
+    Raises:
+        ValueError: An argument is invalid.
     """
 
     def __init__(
@@ -128,7 +138,7 @@ class RequestRule(FaultRule):
             raise ValueError("nth means one request: leave out times")
         if not 0 < probability <= 1:
             raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
-        super().__init__(title, Matcher(catalog, **match), forget)
+        super().__init__(title, RequestMatcher(catalog, **match), forget)
         self._act = act
         self._random = random
         self._nth = nth
@@ -139,7 +149,7 @@ class RequestRule(FaultRule):
         self._held: dict[asyncio.Future[None], None] = {}
 
     async def try_match(self, request: Request) -> bool:
-        """Whether the rule applies to this request; then call `answer`. Raises StatusError for a body that is too large."""
+        """Whether the rule applies to this request; if so, call `respond`. Raises StatusError if the body is too large."""
         if self.matcher.names_objects and request.info.verb == "create":
             await read_body(request)
         if self.is_over or self._is_used_up:
@@ -160,7 +170,7 @@ class RequestRule(FaultRule):
     def _is_used_up(self) -> bool:
         return self._limit is not None and self.hits >= self._limit
 
-    async def answer(self, request: Request, serve: Serve) -> Response:
+    async def respond(self, request: Request, serve: Serve) -> Response:
         self._acting += 1
         try:
             return await self._act(self, request, serve)
@@ -169,8 +179,8 @@ class RequestRule(FaultRule):
             if self._is_used_up and not self._acting:
                 self.end()
 
-    async def hold(self, clock: TimerClock, seconds: float | None = None) -> None:
-        """Waits until the rule ends, or for this time."""
+    async def hold(self, clock: FaultClock, seconds: float | None = None) -> None:
+        """Waits until the rule ends, but at most `seconds`."""
         if self.is_over:
             return
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -1,4 +1,4 @@
-"""Response bodies that break, are delayed, or end because of a fault."""
+"""Response body streams that a fault cuts, delays or terminates."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 
 from apiserver.errors import StatusError
-from apiserver.server.fault_injection.rules import TimerClock, TimerHandle
+from apiserver.server.fault_injection.rules import CancellableTimer, FaultClock
 from apiserver.server.http import PROTOBUF, BodyStream, Outlet, Request, Response, ResponseFormat, encode_error
-from apiserver.server.storage import Lines
+from apiserver.server.storage import EncodedLines
 
 MAX_HELD_BYTES = 64 * 1024 * 1024
-"""Limit of the events that are held back for one watch. More end the watch, as if its client were too slow."""
+"""The limit on events held back for one watch. Beyond it the watch is terminated, as for a slow client."""
 
 
 class CutBody:
@@ -20,11 +20,11 @@ class CutBody:
     def __init__(self, response: Response) -> None:
         self._response = response
 
-    async def initial(self) -> AsyncIterator[Lines]:
+    async def initial(self) -> AsyncIterator[EncodedLines]:
         stream = self._response.stream
         if stream is None:
             body = self._response.whole_body
-            yield Lines(0, body[: len(body) // 2], 1)
+            yield EncodedLines(0, body[: len(body) // 2], 1)
             return
         async for lines in stream.initial():
             yield lines
@@ -40,19 +40,19 @@ class CutBody:
 class HeldOutlet:
     """An Outlet that delays events, then passes them on to another Outlet, in order.
 
-    delay_s: None: until `release`. count: called with the number of events that are delayed.
+    If `delay_s` is None, events are held until `release`. `count` is called with the number of delayed events.
     """
 
-    def __init__(self, outlet: Outlet, clock: TimerClock, delay_s: float | None, count: Callable[[int], None]) -> None:
+    def __init__(self, outlet: Outlet, clock: FaultClock, delay_s: float | None, count: Callable[[int], None]) -> None:
         self._outlet = outlet
         self._clock = clock
         self._delay_s = delay_s
         self._count = count
-        self._held: deque[Lines | None] = deque()  # None: the regular end
+        self._held: deque[EncodedLines | None] = deque()  # None: the regular end
         self._bytes = 0
-        self._timers: deque[TimerHandle] = deque()
+        self._timers: deque[CancellableTimer] = deque()
 
-    def deliver(self, lines: Lines) -> bool:
+    def deliver(self, lines: EncodedLines) -> bool:
         if self._bytes + len(lines.data) > MAX_HELD_BYTES:
             return False
         self._bytes += len(lines.data)
@@ -63,7 +63,7 @@ class HeldOutlet:
     def finish(self) -> None:
         self._keep(None)
 
-    def _keep(self, lines: Lines | None) -> None:
+    def _keep(self, lines: EncodedLines | None) -> None:
         self._held.append(lines)
         if self._delay_s is not None:
             self._timers.append(self._clock.call_later(self._delay_s, self._release_first))
@@ -101,9 +101,9 @@ class HeldOutlet:
 
 
 class WatchBody:
-    """The BodyStream of a watch that faults can end or delay. Without a fault, events go directly to the client.
+    """The BodyStream of a watch that faults can terminate or delay. Without a fault, events go directly to the client.
 
-    forget: called when the watch is over.
+    `forget` is called when the watch closes.
     """
 
     def __init__(
@@ -119,7 +119,7 @@ class WatchBody:
         self._held: HeldOutlet | None = None
         self._end: Callable[[Outlet], None] | None = None
 
-    def initial(self) -> AsyncIterator[Lines]:
+    def initial(self) -> AsyncIterator[EncodedLines]:
         return self._stream.initial()
 
     def attach(self, outlet: Outlet) -> None:
@@ -136,7 +136,7 @@ class WatchBody:
             self._stream.attach(self._held or self._outlet)
 
     def hold(self, hold: Callable[[Outlet], HeldOutlet] | None) -> None:
-        """Delays events from now on. hold: builds the HeldOutlet; None: no delay. Events that are already delayed come first."""
+        """Delays events from now on. `hold` builds the HeldOutlet; None means no delay. Held events are sent first."""
         self._hold = hold
         if self._end is None:
             if self._held is not None:
@@ -151,7 +151,7 @@ class WatchBody:
         """Ends the watch with an ERROR event."""
 
         def end(outlet: Outlet) -> None:
-            outlet.deliver(Lines(0, encode_error(error, self._format), 1))
+            outlet.deliver(EncodedLines(0, encode_error(error, self._format), 1))
             outlet.finish()
 
         self._finish(end)

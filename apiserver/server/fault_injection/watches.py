@@ -1,7 +1,8 @@
-"""Makes watches break, expire, or get their events late.
+"""Fault injection for watches: dropped connections, expired resourceVersions and delayed events.
 
-A fault applies to running watches, and to those that begin while it lasts. It selects watches by their URL, so a fault for one
-namespace does not apply to a watch of all namespaces. If several faults delay the same watch, the oldest one counts.
+A fault applies to open watches, and to watches that start while it lasts. It selects watches by their URL, so a fault
+for one namespace does not apply to a watch of all namespaces. If several faults delay the same watch, the oldest one
+wins.
 """
 
 from __future__ import annotations
@@ -11,28 +12,31 @@ from typing import TypedDict, Unpack
 
 from apiserver.errors import expired
 from apiserver.server.fault_injection.contents import object_name
-from apiserver.server.fault_injection.matching import Matcher
-from apiserver.server.fault_injection.rules import FaultRule, TimerClock
+from apiserver.server.fault_injection.matching import RequestMatcher
+from apiserver.server.fault_injection.rules import FaultClock, FaultRule
 from apiserver.server.fault_injection.streams import HeldOutlet, WatchBody
 from apiserver.server.http import Outlet, Request, Response
 from apiserver.server.registry import Registry
 
 
 class WatchMatch(TypedDict, total=False):
-    """Selects watches; by default all, except those of the cluster's own parts. `*` stands for any text, in every field."""
+    """Keyword arguments that select watches.
+
+    By default all watches match, except those of the cluster's own components. `*` is a wildcard in every field.
+    """
 
     resource: str
     """NAME[.GROUP], such as "pods", "deploy" or "sites.example.com"."""
     namespace: str
-    """Of the watch: one of all namespaces is not selected."""
+    """The namespace of the watch. A watch of all namespaces does not match."""
     name: str
-    """Of the object, for watches of a single one."""
+    """The name of the object, for watches of a single object."""
     user_agent: str
-    """The program, with or without its version."""
+    """The client's User-Agent, with or without its version."""
 
 
 class WatchFaults:
-    def __init__(self, registry: Registry, clock: TimerClock) -> None:
+    def __init__(self, registry: Registry, clock: FaultClock) -> None:
         self._registry = registry
         self._clock = clock
         self._running: dict[WatchBody, None] = {}
@@ -59,13 +63,13 @@ class WatchFaults:
         self._running.pop(watch, None)
 
     def _rule(self, title: str, match: WatchMatch, forget: Callable[[FaultRule], object]) -> FaultRule:
-        return FaultRule(title, Matcher(self._registry.catalog, verb="watch", **match), forget)
+        return FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), forget)
 
     def clear(self) -> None:
         for rule in (*self._holding, *self._expired):
             rule.end()
 
-    # ---- ends ----
+    # ---- terminating watches ----
 
     def drop(self, **match: Unpack[WatchMatch]) -> FaultRule:
         rule = self._rule("drop_watches", match, lambda rule: None)
@@ -76,7 +80,7 @@ class WatchFaults:
 
     async def expire(self, **match: Unpack[WatchMatch]) -> FaultRule:
         rule = self._rule("expire_watches", match, lambda rule: self._expired.pop(rule, None))
-        # Raised, so that even the newest resourceVersion is too old, but not that of a new list.
+        # The revision is bumped, so that even the newest resourceVersion is too old, but not that of a new list.
         oldest = await self._registry.raise_revision()
         self._expired[rule] = oldest
         for watch in self._matching(rule):
@@ -93,7 +97,7 @@ class WatchFaults:
     # ---- delays ----
 
     def hold(self, title: str, delay_s: float | None, **match: Unpack[WatchMatch]) -> FaultRule:
-        """Delays the events of matching watches. delay_s: None = until the rule ends."""
+        """Delays the events of matching watches; if `delay_s` is None, until the rule ends."""
         rule = self._rule(title, match, self._release)
         self._holding[rule] = delay_s
         for watch in self._running:
@@ -131,6 +135,6 @@ def _covers(rule: FaultRule, watch: WatchBody) -> bool:
 
 
 def _first_revision(request: Request) -> int:
-    """The revision after which the client asks for changes; 0 if it asks for the objects first."""
+    """The revision after which the client asks for changes; 0 if it asks for the initial state first."""
     text = request.query.get("resourceVersion", "")
     return int(text) if text.isdecimal() and not request.query.get("sendInitialEvents") else 0

@@ -1,4 +1,4 @@
-"""Authenticates and authorizes requests. A server without access control rejects those of foreign web pages."""
+"""Authenticates and authorizes requests, and rejects cross-origin browser requests (CSRF, DNS rebinding)."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from apiserver.server.auth import (
     ANONYMOUS_USER,
     IMPERSONATION,
     UNSECURED_USER,
+    AuthChain,
     AuthorizationRequest,
-    Gate,
     impersonate,
     is_superuser,
     rejection,
@@ -25,21 +25,21 @@ from apiserver.server.http.requests import Request
 from apiserver.server.http.sandbox import has_key
 
 NOT_FROM_PODS = (
-    "the credentials of an administrator are not valid in a pod: it could take them from a file of this machine. Give the pod a "
+    "the credentials of an administrator are not valid in a pod: it could take them from a file on the host. Give the pod a "
     "service account with the roles that it needs"
 )
 
 # Users ----------------------------------------------------------------------------------------------------------------
 
 
-async def admit(request: Request, gate: Gate) -> None:
+async def admit(request: Request, gate: AuthChain) -> None:
     """Sets the user of a request. Raises Unauthorized, and Forbidden if the user may not do what the request asks for."""
     if not try_admit(request, gate):
         request.user = await gate.authenticator.authenticate(request.headers, request.certificate)
         _check_user(request, gate)
 
 
-def try_admit(request: Request, gate: Gate) -> bool:
+def try_admit(request: Request, gate: AuthChain) -> bool:
     """Like `admit`, but returns False if it has to wait until a token is verified."""
     request.gate = gate
     if request.user is ANONYMOUS_USER:  # a caller in the same process has set the user already
@@ -52,7 +52,7 @@ def try_admit(request: Request, gate: Gate) -> bool:
     return True
 
 
-def _check_user(request: Request, gate: Gate) -> None:
+def _check_user(request: Request, gate: AuthChain) -> None:
     """Impersonation and authorization."""
     if request.is_from_pod and is_superuser(request.user) and request.user is not UNSECURED_USER:
         raise StatusError(403, "Forbidden", NOT_FROM_PODS)
@@ -99,45 +99,47 @@ def selected(query: Mapping[str, str], field: str) -> str:
         return ""  # the handler rejects the selector
 
 
-# Web pages ------------------------------------------------------------------------------------------------------------
+# Origin checks --------------------------------------------------------------------------------------------------------
 
 MAX_HOST_CHARS = 300
-"""Longer than any name with a port. The rest of a longer Host header is ignored, because the results are remembered."""
+"""Longer than any hostname with a port. The rest of a longer Host header is ignored, because the results are cached."""
 LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".svc", ".test", ".localdomain", ".lan")
 
 
 def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_confined: bool = False) -> None:
-    """Raises Forbidden if a foreign web page has sent the request, with the rights of the browser or of its `kubectl proxy`.
+    """Raises Forbidden for a cross-origin request, which would have the rights of the browser or of its `kubectl
+    proxy`.
 
-    A page from a pod is in a sandbox (sandbox.py), and its Origin is "null". For images, scripts and frames browsers send no
-    Origin, but Sec-Fetch-Site. may_be_confined: the request is for the pod that the page comes from.
+    A page from a pod is sandboxed (sandbox.py), so its Origin is "null". For images, scripts and frames, browsers send
+    Sec-Fetch-Site instead of Origin. `may_be_confined` says that the request is for the pod that served the page.
 
-    is_open: a server that needs no credentials listens on a loopback address, which the browsers of the same machine reach too. A
-    page of another site is recognized by its Origin; one whose domain points to this machine (DNS rebinding) by its domain in the
-    Host header. Clients of Kubernetes send no Origin, and address the server by an IP address or a local name.
+    `is_open` says that the server needs no credentials. It then listens on a loopback address, which browsers on the
+    same host can reach too. A page of another site is recognized by its Origin; a page whose domain resolves to this
+    host (DNS rebinding), by that domain in the Host header. Kubernetes clients send no Origin, and address the server
+    by an IP address or a local name.
     """
     origin = headers.get("origin", "")
     if not may_be_confined:
         if origin == "null":
-            raise _foreign("a page without an origin, such as one from a pod")
+            raise _cross_origin_error("a page without an origin, such as one from a pod")
         if not origin and headers.get("sec-fetch-site") == "cross-site" and headers.get("sec-fetch-dest") != "document":
-            raise _foreign("a page of another site")
+            raise _cross_origin_error("a page of another site")
     if not is_open:
         return
     host = headers.get("host", "")
-    if origin not in ("", "null") and not _is_of_this_machine(origin, host):
-        raise _foreign(f"a page of {origin[:100]}")
+    if origin not in ("", "null") and not _is_local_origin(origin, host):
+        raise _cross_origin_error(f"a page of {origin[:100]}")
     if not _is_local(host[:MAX_HOST_CHARS]):
-        raise _foreign(f"a page at {host[:100]}")
+        raise _cross_origin_error(f"a page at {host[:100]}")
 
 
-def _foreign(what: str) -> StatusError:
+def _cross_origin_error(what: str) -> StatusError:
     text = f"forbidden: this API server takes no requests from {what}: they would have the rights of its reader"
     return StatusError(403, "Forbidden", text, {})
 
 
-def _is_of_this_machine(origin: str, host: str) -> bool:
-    """Whether a page is the server's own, or that of another server on this machine, such as `kubectl proxy`."""
+def _is_local_origin(origin: str, host: str) -> bool:
+    """Whether an origin is the server's own, or that of another server on localhost, such as `kubectl proxy`."""
     try:
         parts = urlsplit(origin)
         name = parts.hostname or ""

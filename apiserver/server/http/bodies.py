@@ -1,4 +1,4 @@
-"""Reads write requests: the options in the query, and the object in the body, which is JSON, YAML or protobuf.
+"""Decodes write requests: the options in the query, and the object in the body (JSON, YAML or protobuf).
 
 JSON and YAML are read strictly, and unknown and duplicate fields are reported; protobuf has no way to name unknown fields. Large
 bodies are decoded in a thread, so that other requests do not wait.
@@ -68,7 +68,10 @@ class WriteParameters(NamedTuple):
 
 
 def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> WriteParameters:
-    """kind: for errors, such as "CreateOptions". causes: errors found before. Raises Invalid with all of them."""
+    """Parses the options of a write. Raises Invalid with all errors, including the earlier ones in `causes`.
+
+    `kind` names the options in errors, such as "CreateOptions".
+    """
     query = request.query
     found = [*causes]
     manager = query.get("fieldManager", "")
@@ -88,21 +91,21 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
     if found:
         raise invalid("meta.k8s.io", kind, "", found)
     asks = request.gate.authorizer is not ALWAYS_ALLOW
-    # A PUT or an apply of an object that does not exist creates it, which takes the right to create.
+    # A PUT or an apply of a missing object creates it, which requires the `create` permission.
     may_create = partial(authorize, request, "create") if asks and request.method != "POST" else None
     options = WriteOptions(
-        dry_run == "All", manager or _program(request), request.user, may_create,
+        dry_run == "All", manager or _default_manager(request), request.user, may_create,
         warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb,
     )  # fmt: skip
     return WriteParameters(options, field_validation or WARN)
 
 
-def _program(request: Request) -> str:
+def _default_manager(request: Request) -> str:
     """The default field manager: the client's User-Agent up to the first slash."""
-    program = request.headers.get("user-agent", "").partition("/")[0]
-    if not program.isprintable():
-        program = "".join(char for char in program if char.isprintable())
-    return program.encode()[:MAX_MANAGER_BYTES].decode(errors="ignore")
+    product = request.headers.get("user-agent", "").partition("/")[0]
+    if not product.isprintable():
+        product = "".join(char for char in product if char.isprintable())
+    return product.encode()[:MAX_MANAGER_BYTES].decode(errors="ignore")
 
 
 def patch_options(request: Request, patch: str) -> WriteParameters:
@@ -137,7 +140,7 @@ PATCH_TYPES = {
 
 
 def patch_type(content_type: str) -> str:
-    """ "json", "merge", "strategic" or "apply". Raises UnsupportedMediaType."""
+    """Returns "json", "merge", "strategic" or "apply". Raises UnsupportedMediaType."""
     found = PATCH_TYPES.get(content_type.partition(";")[0].strip().lower())
     if found is None:
         raise StatusError(415, "UnsupportedMediaType", "415: Unsupported Media Type", {})
@@ -148,17 +151,18 @@ def patch_type(content_type: str) -> str:
 
 
 def _weight(body: bytes, media: str) -> int:
-    """The work of decoding a body, as the number of bytes of JSON that take as long."""
+    """The cost of decoding a body, as the number of bytes of JSON that take as long."""
     return yaml_weight(body) if media == YAML else len(body)
 
 
 async def read_object(
     request: Request, resource: Resource, field_validation: str = WARN, known: Object | None = None
 ) -> Object:
-    """The body of a create or an update, without repeated owners. Raises BadRequest, UnsupportedMediaType, TooLarge.
+    """Decodes the body of a create or an update, and drops duplicate owner references.
 
-    known: the stored object, whose parts replace equal ones of the body, which then need not be checked. Nobody may change them.
-    The warnings about it are added to those of the request. The client gets them even if the object is rejected.
+    `known` is the stored object. Its subtrees replace equal ones in the body, which then need no check; they are
+    read-only. Warnings are added to the request, and the client gets them even if the object is rejected. Raises
+    BadRequest, UnsupportedMediaType or TooLarge.
     """
     media = body_media(request.headers.get("content-type", ""), is_custom=resource.is_custom)
     if media == PROTOBUF:
@@ -173,7 +177,7 @@ async def read_object(
         obj, warnings = decode() if weight <= LARGE_BYTES else await offload(weight, decode)
         request.warnings.extend(warnings)
     if "ownerReferences" in obj["metadata"]:
-        request.warnings.extend(drop_repeated_owners(obj))
+        request.warnings.extend(drop_duplicate_owners(obj))
     return obj
 
 
@@ -233,30 +237,30 @@ def _decode(body: bytes, message: str, kind: str) -> Object:
     return {**type_meta, **obj}
 
 
-_REPEATED_OWNERS = (
+_DUPLICATE_OWNERS = (
     ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may reject such "
     "requests as early as 1.24; please fix your requests; duplicate UID(s) observed: "
 )
 
 
-def drop_repeated_owners(obj: Object) -> list[str]:
+def drop_duplicate_owners(obj: Object) -> list[str]:
     """Keeps the first of several equal owner references, in place. Returns the warnings."""
     metadata = obj.get("metadata") or {}
     owners = metadata.get("ownerReferences")
     if not owners or len(owners) < 2:
         return []
     kept: dict[str, Object] = {}
-    repeated: dict[Any, None] = {}
+    duplicates: dict[Any, None] = {}
     for owner in owners:
         key = repr(sorted(owner.items()))
         if key in kept:
-            repeated[owner.get("uid")] = None
+            duplicates[owner.get("uid")] = None
         else:
             kept[key] = owner
-    if not repeated:
+    if not duplicates:
         return []
     obj["metadata"] = {**metadata, "ownerReferences": list(kept.values())}
-    return [_REPEATED_OWNERS + ", ".join(str(uid) for uid in repeated)]
+    return [_DUPLICATE_OWNERS + ", ".join(str(uid) for uid in duplicates)]
 
 
 # Patches --------------------------------------------------------------------------------------------------------------

@@ -1,11 +1,11 @@
-"""The HTTP server: connects sockets to the pipeline.
+"""The HTTP/1.1 server: connects sockets to the request pipeline.
 
-aiohttp parses HTTP/1.1, rejects malformed requests, and queues those that arrive too early. exchanges.py answers each request.
+aiohttp parses HTTP/1.1, rejects malformed requests, and queues pipelined ones. exchanges.py serves each request.
 
-Timeouts are checked once a second for all connections: a request that takes too long is answered with 504, and a connection that
-sends no request, or does not read its response, is closed. A watch is closed when WATCH_BUFFER_BYTES wait for its client. If more
-than MAX_UNREAD_BYTES wait for all clients together, the connections with most of them are closed. When a client hangs up, its
-request is cancelled, but a write that has begun is completed (see pipeline.py).
+Timeouts are checked once a second for all connections: a request that takes too long gets 504, and a connection that
+sends no request, or does not read its response, is closed. A watch is closed when WATCH_BUFFER_BYTES are buffered for
+its client. If more than MAX_UNREAD_BYTES are buffered for all clients together, the connections with the most are
+closed. When a client disconnects, its request is cancelled, but a write that has begun is completed (see pipeline.py).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from apiserver.server.auth import without_bearer
 from apiserver.server.http.exchanges import Exchange, Shared
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.responses import status_response
-from apiserver.server.http.time_limits import SWEEP_S
+from apiserver.server.http.timeouts import SWEEP_S
 
 MAX_LINE_BYTES = 256 * 1024
 """Limit of the request line, and of each header: selectors and tokens may be long."""
@@ -49,14 +49,15 @@ _aiohttp_log = logging.getLogger(f"{__name__}.aiohttp")
 _aiohttp_log.addFilter(_NoProtocolErrors())
 
 
-class Connection(web.RequestHandler):
+class HttpConnection(web.RequestHandler):
     """A client's connection.
 
-    aiohttp has a task for each connection, which waits in `_waiter` for the next of `_messages`, and starts another task for each
-    request. This takes longer than most responses. So it is woken up only for upgrades, and for requests that were sent before
-    the response to the last one. `_serve` answers all others.
+    aiohttp has a task for each connection, which waits in `_waiter` for the next of `_messages`, and starts another
+    task for each request. This takes longer than most responses. So that task is woken only for upgrades and pipelined
+    requests. `_serve` serves all others.
 
-    expires_s: when the current request has to be answered, or else the next one has to begin. Other attributes: see Line.
+    `expires_s` is the deadline for the current response, or else for the start of the next request. ClientConnection
+    describes the other attributes.
     """
 
     __slots__ = ("expires_s", "certificate", "is_from_pod", "exchange", "_task", "_shared")
@@ -82,7 +83,7 @@ class Connection(web.RequestHandler):
         self._task: asyncio.Task[None] | None = None
 
     async def drain(self) -> None:
-        """Waits while too much is unread. Raises ConnectionError if the client hangs up."""
+        """Applies backpressure: waits while the write buffer is full. Raises ConnectionError if the client disconnects."""
         await StreamWriter(
             self, self._loop
         ).drain()  # not kept, so that there is no reference cycle (kvcluster/process/gc_tuning.py)
@@ -110,7 +111,7 @@ class Connection(web.RequestHandler):
             idle.set_result(None)
             return
         exchange = Exchange(self._shared, self, message, content)
-        if exchange.try_answer():
+        if exchange.try_respond():
             self.end()
             self._forget_request()
         else:
@@ -118,11 +119,13 @@ class Connection(web.RequestHandler):
             self._task = self._loop.create_task(self._serve(exchange, idle))
 
     async def _serve(self, exchange: Exchange, idle: asyncio.Future[None]) -> None:
-        """Answers the only request in the queue. idle: wakes up aiohttp's task, which serves those that arrive meanwhile."""
+        """Serves the only request in the queue. `idle` wakes aiohttp's task, which serves the requests that arrive
+        meanwhile.
+        """
         stays_open = False
         try:
-            stays_open = await exchange.send(await exchange.answer())
-        except asyncio.CancelledError:  # the client hung up
+            stays_open = await exchange.send(await exchange.get_response())
+        except asyncio.CancelledError:  # the client disconnected
             return  # not raised again, because the task would keep it, and its traceback the response
         finally:
             self.end()
@@ -136,7 +139,7 @@ class Connection(web.RequestHandler):
             idle.set_result(None)
 
     def _forget_request(self) -> None:
-        """Removes the request that was answered from the queue."""
+        """Removes the completed request from the queue."""
         self._messages.popleft()
         parser = getattr(self, "_parser", None)
         if parser is not None:  # aiohttp 3.14 limits the length of the queue, and counts
@@ -148,7 +151,7 @@ class Connection(web.RequestHandler):
         self.expires_s = self._loop.time() + IDLE_TIMEOUT_S
 
     def expire(self) -> None:
-        """The time is over for the request that is being served, or for the beginning of the next one."""
+        """Times out the current request, or the wait for the next one."""
         self.expires_s = float("inf")
         if self.exchange is None:
             self.force_close()
@@ -187,22 +190,22 @@ class _Sent(web.StreamResponse):
 
 
 class HttpServer:
-    """Creates the protocol object of each connection (`create_server` calls it), and ends those whose time is over."""
+    """The protocol factory for `create_server`. It also closes connections that time out."""
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._shared = Shared(pipeline)
         self._web = web.Server(self._handle, handler_cancellation=True)
         self._sweeper: asyncio.TimerHandle | None = None
 
-    def __call__(self) -> Connection:
-        connection = Connection(self._shared, self._web)
+    def __call__(self) -> HttpConnection:
+        connection = HttpConnection(self._shared, self._web)
         if self._sweeper is None:
             self._sweep()
         return connection
 
     @property
-    def connections(self) -> list[Connection]:
-        return cast(list[Connection], self._web.connections)
+    def connections(self) -> list[HttpConnection]:
+        return cast(list[HttpConnection], self._web.connections)
 
     # ---- timeouts ----
 
@@ -213,7 +216,7 @@ class HttpServer:
         self._sweeper = loop.call_later(SWEEP_S, self._sweep)
 
     def expire(self, now_s: float) -> None:
-        """Ends requests and connections whose time is over at `now_s`."""
+        """Times out the requests and connections that are past their deadline at `now_s`."""
         for connection in self.connections:
             if connection.expires_s <= now_s:
                 connection.expire()
@@ -240,15 +243,17 @@ class HttpServer:
     # ---- requests for aiohttp's task ----
 
     async def _handle(self, incoming: web.BaseRequest) -> web.StreamResponse:
-        connection = cast(Connection, incoming.protocol)
+        connection = cast(HttpConnection, incoming.protocol)
         connection.exchange = exchange = Exchange(self._shared, connection, incoming._message, incoming.content)
         try:
-            response = await exchange.answer()
+            response = await exchange.get_response()
             headers = exchange.headers.values
             if response.is_upgradable and headers.get("upgrade", "").lower() == "websocket":
                 connection.expires_s = float("inf")
                 try:
-                    from apiserver.server.http.messages import send_messages  # here, because few clients need it
+                    from apiserver.server.http.messages import (
+                        send_messages,
+                    )  # imported lazily, because few clients need it
 
                     offered = without_bearer(headers).get("sec-websocket-protocol", "")
                     return await send_messages(incoming, response, offered)

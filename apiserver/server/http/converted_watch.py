@@ -1,6 +1,6 @@
-"""Watches of custom resources that a webhook converts to the version that the client asked for.
+"""Watches of custom resources that a conversion webhook converts to the requested version.
 
-    watch of the stored version ──▶ lines ──▶ the webhook, once for all lines that have arrived ──▶ the client's format
+    watch of the storage version ──▶ lines ──▶ the webhook, once for all lines that have arrived ──▶ the client's format
 
 Each such watch has a task of its own, which waits for the webhook. If the webhook fails, the watch ends with an ERROR event.
 
@@ -19,18 +19,22 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, parse_json
 from apiserver.server.http.media import JSON, OBJECT, ResponseFormat, watch_content_type
-from apiserver.server.http.query import Selection, asked_revision, parse_bool
+from apiserver.server.http.query import SelectionPredicate, asked_revision, parse_bool
 from apiserver.server.http.responses import BodyStream, Outlet, Response
 from apiserver.server.http.watch_events import INITIAL_EVENTS_END, build_renderer, encode_bookmark, encode_error
 from apiserver.server.http.watching import open_watch, read_changes
 from apiserver.server.registry import Registry
-from apiserver.server.storage import ADDED, BOOKMARK, DELETED, MODIFIED, Lines, PageRequest, Stored, encode_value
+from apiserver.server.storage import ADDED, BOOKMARK, DELETED, MODIFIED, EncodedLines, PageRequest, Stored, encode_value
 
 log = logging.getLogger(__name__)
 
 
 async def open_converted_watch(
-    registry: Registry, resource: Resource, selection: Selection, query: Mapping[str, str], format: ResponseFormat
+    registry: Registry,
+    resource: Resource,
+    selection: SelectionPredicate,
+    query: Mapping[str, str],
+    format: ResponseFormat,
 ) -> Response:
     """See `open_watch`."""
     accepts, known = selection.accepts_view, []
@@ -50,7 +54,7 @@ async def open_converted_watch(
 
 
 class _Translator:
-    """Converts lines of a watch of the stored version into events for the client. Raises StatusError.
+    """Converts lines of a watch of the storage version into events for the client. Raises StatusError.
 
     accepts: see Selection.accepts_view. known: the selected objects that the client has already, in the requested version.
     """
@@ -126,15 +130,15 @@ class ConvertedWatch:
         self._task: asyncio.Task[None] | None = None
         self._is_over = False
 
-    async def initial(self) -> AsyncIterator[Lines]:
+    async def initial(self) -> AsyncIterator[EncodedLines]:
         try:
             async for lines in self._source.initial():
                 data = await self._translate(lines.data)
                 if data:
-                    yield Lines(lines.revision, data, lines.count)
+                    yield EncodedLines(lines.revision, data, lines.count)
         except StatusError as error:
             self._is_over = True
-            yield Lines(0, encode_error(error, self._translate.format), 1)
+            yield EncodedLines(0, encode_error(error, self._translate.format), 1)
 
     def attach(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -149,20 +153,20 @@ class ConvertedWatch:
             async with aclosing(read_changes(self._source)) as changes:
                 async for lines in changes:
                     data = await self._translate(lines.data)
-                    if data and not self._outlet.deliver(Lines(lines.revision, data, lines.count)):
+                    if data and not self._outlet.deliver(EncodedLines(lines.revision, data, lines.count)):
                         self._outlet.abort()
                         return
         except StatusError as error:
-            self._outlet.deliver(Lines(0, encode_error(error, self._translate.format), 1))
+            self._outlet.deliver(EncodedLines(0, encode_error(error, self._translate.format), 1))
         except Exception as error:
             if not isinstance(error, ServerUnreachableError):
                 log.exception("objects of a watch cannot be converted")
-            self._outlet.abort()  # otherwise the client would wait for ever
+            self._outlet.abort()  # otherwise the client would wait forever
             return
         self._outlet.finish()
 
     def close(self) -> None:
-        """Ends the watch at once. Safe to call twice."""
+        """Ends the watch at once. Idempotent."""
         self._is_over = True
         self._source.close()
         if self._task is not None:

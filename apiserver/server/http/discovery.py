@@ -1,4 +1,4 @@
-"""Documents about the server: API discovery, OpenAPI, version, health, and the keys of service account tokens.
+"""Non-resource endpoints: API discovery, OpenAPI, version, health checks, and service account issuer discovery.
 
 Each `find_…` returns None for a path that it does not have.
 
@@ -144,7 +144,7 @@ def find_document(request: Request, catalog: Catalog, address: str) -> Response 
 def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[], float]) -> Response | None:
     """/openapi/v2, and /openapi/v3 with a document for each group version. Raises NotAcceptable.
 
-    The index of /openapi/v3 has URLs with the hash of their document: clients may keep such a response for ever, and a URL with
+    The index of /openapi/v3 has URLs with the hash of their document: clients may keep such a response forever, and a URL with
     an old hash redirects to the new one. Source of the rules: k8s.io/kube-openapi, packages handler and handler3.
     """
     path = request.path.rstrip("/")
@@ -241,10 +241,10 @@ async def find_health(request: Request, is_store_up: Callable[[], Awaitable[bool
 
 
 def find_openid_document(request: Request, accounts: ServiceAccountTokens, url: str) -> Response | None:
-    """The documents with which other programs verify service account tokens.
+    """The OIDC discovery document and the JWKS, with which relying parties verify service account tokens.
 
-    url: the server's own. The keys are at the address that the client has used: pods and programs of this machine reach the
-    server by different ones.
+    `url` is the server's own. The JWKS URL has the address that the client used, because pods and processes on the host
+    reach the server by different addresses.
     """
     if request.method not in ("GET", "HEAD"):
         return None

@@ -1,4 +1,4 @@
-"""One request on a connection, and its response.
+"""An HTTP exchange: one request on a connection, and its response.
 
     headers ──▶ pipeline, which reads the body after authorization ──▶ a response, compressed if it is large
                                                                   └──▶ a stream: initial pieces ──▶ live ──▶ end
@@ -23,12 +23,12 @@ from aiohttp.http import RawRequestMessage
 from multidict import CIMultiDict
 
 from apiserver.errors import StatusError, bad_request, timeout
-from apiserver.server.http.parsing import Line, Uploads, Url, read_headers, read_url
+from apiserver.server.http.parsing import ParsedUrl, RequestConnection, Uploads, read_headers, read_url
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
-from apiserver.server.http.time_limits import TimeLimit
-from apiserver.server.storage import Lines
+from apiserver.server.http.timeouts import TimeLimit
+from apiserver.server.storage import EncodedLines
 
 LINGER_S = 10.0
 LINGER_BYTES = 4 * 1024 * 1024
@@ -74,31 +74,35 @@ class Shared:
 
 
 class Exchange:
-    """A request that is being served: first `answer`, then `send`. content: its body, which may not have arrived yet."""
+    """A request that is being served: first `get_response`, then `send`. content: its body, which may not have arrived yet."""
 
-    __slots__ = ("headers", "_shared", "_connection", "_message", "_content", "_limit", "_is_answered", "_is_long")
+    __slots__ = ("headers", "_shared", "_connection", "_message", "_content", "_limit", "_has_responded", "_is_long")
 
-    def __init__(self, shared: Shared, connection: Line, message: RawRequestMessage, content: StreamReader) -> None:
+    def __init__(
+        self, shared: Shared, connection: RequestConnection, message: RawRequestMessage, content: StreamReader
+    ) -> None:
         self.headers = read_headers(message.raw_headers)
         self._shared = shared
         self._connection = connection
         self._message = message
         self._content = content
         self._limit: TimeLimit | None = None
-        self._is_answered = False
+        self._has_responded = False
         self._is_long = False  # a watch, or another request that may take hours
 
     def expire(self) -> None:
-        """Its time is over."""
-        if not self._is_answered and self._limit is not None:
+        """Times out the request."""
+        if not self._has_responded and self._limit is not None:
             self._limit.expire()
         elif self._connection.transport is not None:  # too late for another response
             self._connection.transport.abort()
 
     # ---- the request ----
 
-    def try_answer(self) -> bool:
-        """Answers a read of an object in memory at once, without a task. False: `answer` and `send` have to."""
+    def try_respond(self) -> bool:
+        """Serves a read of a cached object at once, without a task. If it returns False, call `get_response` and
+        `send`.
+        """
         message, transport = self._message, self._connection.transport
         if message.method != "GET" or "?" in message.path or message.should_close or self._shared.is_stopping:
             return False
@@ -110,7 +114,7 @@ class Exchange:
         transport.write(self._head(response, f"Content-Length: {len(response.body)}\r\n", keeps=True) + response.body)
         return True
 
-    async def answer(self) -> Response:
+    async def get_response(self) -> Response:
         """The server's response; status 504 if it takes too long."""
         try:
             url = read_url(self._message.path)
@@ -130,7 +134,7 @@ class Exchange:
             text = "Timeout: request did not complete within requested timeout - context deadline exceeded"
             return status_response(timeout(text))
 
-    def _read(self, url: Url) -> Request:
+    def _read(self, url: ParsedUrl) -> Request:
         connection = self._connection
         message = self._message
         headers = self.headers
@@ -157,7 +161,7 @@ class Exchange:
 
     async def send(self, response: Response) -> bool:
         """Returns whether the connection can be used for another request."""
-        self._is_answered = True
+        self._has_responded = True
         is_head = self._message.method == "HEAD"
         keeps = not self._message.should_close and not self._shared.is_stopping and response.status != 413
         try:
@@ -179,7 +183,7 @@ class Exchange:
                     await asyncio.sleep(0)
             return (self._content.is_eof() or await self._drop_body()) and keeps
         except OSError:
-            return False  # the client hung up
+            return False  # the client disconnected
 
     def _head(self, response: Response, framing: str, *, keeps: bool) -> bytes:
         """The status line and the headers. framing: the header that says how long the body is."""
@@ -210,8 +214,10 @@ class Exchange:
         await self._connection.drain()
 
     async def _drop_body(self) -> bool:
-        """Reads and drops more of a rejected body: a client that is still sending when its connection is closed may not see the
-        response. Returns whether that was the whole body."""
+        """Drains more of a rejected body. Returns whether that was the whole body.
+
+        A client that is still sending when its connection is closed may not see the response.
+        """
         left = LINGER_BYTES
         try:
             async with asyncio.timeout(LINGER_S):
@@ -256,7 +262,7 @@ class _LiveWatch:
         self._transport = transport
         self._is_chunked = is_chunked
 
-    def deliver(self, lines: Lines) -> bool:
+    def deliver(self, lines: EncodedLines) -> bool:
         transport = self._transport
         if transport.get_write_buffer_size() > WATCH_BUFFER_BYTES or transport.is_closing():
             return False

@@ -1,9 +1,9 @@
-"""Limits how many requests are served at once. Further ones get status 429, and the client may retry after a second.
+"""Max-in-flight limits: requests beyond them get status 429, and the client may retry after a second.
 
     reads     --max-requests-inflight             GET, HEAD
     writes    --max-mutating-requests-inflight    everything else
 
-Watches, logs, commands in pods and proxied requests are not counted, because they may take hours. The server's own clients are
+Watches, logs, exec sessions and proxied requests are not counted, because they may take hours. The server's own clients are
 always served, and so are administrators, except on a server without access control, where everybody is one.
 
 When these seats are taken, the requests that keep a cluster alive get reserved ones, in four priority levels:

@@ -1,9 +1,10 @@
-"""Lists that are too long for one piece: they are encoded while they are sent.
+"""Streaming encoding of large list responses, in chunks.
 
     head ──▶ some objects ──▶ more objects ──▶ … ──▶ tail
 
-A part is encoded when the client has read the one before it. So a list of 100 MB takes little memory, others are served between
-its parts, and nothing is encoded for a client that has hung up. Clients that read the same list share its parts until it changes.
+A chunk is encoded when the client has read the previous one. So a list of 100 MB takes little memory, other requests
+are served between its chunks, and nothing is encoded for a client that has disconnected. Clients that read the same
+list share its chunks until it changes.
 """
 
 from __future__ import annotations
@@ -13,10 +14,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequen
 from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
-from apiserver.server.storage import Lines, SharedParts, Stored, end_of_part
+from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
 
 LONG_BYTES = 1024 * 1024
-"""Longer lists are sent in parts. The length is that of the stored objects."""
+"""Longer lists are sent in chunks. The length is that of the stored objects."""
 
 Encode = Callable[[Sequence[Stored]], Awaitable[bytes]]
 
@@ -40,21 +41,21 @@ class _Outlet(Protocol):
 
 
 class LongList:
-    """A BodyStream, see responses.py. shared: keeps the parts, with `key`, for other readers of the same list."""
+    """A BodyStream, see responses.py. shared: caches the chunks, with `key`, for other readers of the same list."""
 
     def __init__(
-        self, items: Sequence[Stored], encoding: Encoding, shared: SharedParts | None = None, key: Hashable = None
+        self, items: Sequence[Stored], encoding: Encoding, shared: SharedChunks | None = None, key: Hashable = None
     ) -> None:
         self._items = items
         self._encoding = encoding
         self._shared = shared
         self._key = key
 
-    async def initial(self) -> AsyncIterator[Lines]:
-        async for part in self._parts():
-            yield Lines(0, part, 1)
+    async def initial(self) -> AsyncIterator[EncodedLines]:
+        async for chunk in self._chunks():
+            yield EncodedLines(0, chunk, 1)
 
-    async def _parts(self) -> AsyncIterator[bytes]:
+    async def _chunks(self) -> AsyncIterator[bytes]:
         encoding = self._encoding
         items = self._items
         shared = self._shared
@@ -63,13 +64,13 @@ class LongList:
         while begin < len(items):
             found = None if shared is None else shared.find((self._key, begin))
             if found is None:
-                end = end_of_part(items, begin, encoding.part_bytes)
-                part = await encoding.encode(items[begin:end])
-                found = (encoding.separator + part if begin else part), end
+                end = end_of_chunk(items, begin, encoding.part_bytes)
+                chunk = await encoding.encode(items[begin:end])
+                found = (encoding.separator + chunk if begin else chunk), end
                 if shared is not None:
                     shared.keep((self._key, begin), *found)
-            part, begin = found
-            yield part
+            chunk, begin = found
+            yield chunk
         yield encoding.tail
 
     def attach(self, outlet: _Outlet) -> None:
@@ -82,10 +83,10 @@ class LongList:
 class CompressedList(LongList):
     """The same with gzip, level 1, like kube-apiserver."""
 
-    async def initial(self) -> AsyncIterator[Lines]:
+    async def initial(self) -> AsyncIterator[EncodedLines]:
         compressor = zlib.compressobj(1, zlib.DEFLATED, zlib.MAX_WBITS | 16)
-        async for part in self._parts():
-            compressed = await offload(len(part), compressor.compress, part)
+        async for chunk in self._chunks():
+            compressed = await offload(len(chunk), compressor.compress, chunk)
             if compressed:
-                yield Lines(0, compressed, 1)
-        yield Lines(0, compressor.flush(), 1)
+                yield EncodedLines(0, compressed, 1)
+        yield EncodedLines(0, compressor.flush(), 1)

@@ -1,8 +1,8 @@
-"""Content negotiation: media types, and the format of a response, which the client asks for in the Accept header.
+"""Content negotiation: chooses the media type and form of a response from the Accept header.
 
 Built-in kinds are served and accepted as JSON, YAML and protobuf. Custom resources have no protobuf, except for their metadata.
-Tables are JSON or YAML. As in kube-apiserver, an Accept header is rejected with one of two texts: one for media types that are all
-unknown, and one for media types that cannot have the form that was asked for.
+Tables are JSON or YAML. As in kube-apiserver, an Accept header is rejected with one of two messages: one for media types that
+are all unknown, and one for media types that cannot have the form that was asked for.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ def watch_content_type(format: ResponseFormat) -> str:
 
 
 def accepts_gzip(text: str) -> bool:
-    """text: an Accept-Encoding header."""
+    """Whether an Accept-Encoding header allows gzip."""
     for item in text.split(","):
         coding, _, parameter = item.partition(";")
         if coding.strip().lower() == "gzip":

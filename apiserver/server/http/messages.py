@@ -1,4 +1,4 @@
-"""Sends a watch or a log in the messages of a WebSocket.
+"""Streams a watch or a log over a WebSocket.
 
     watch in JSON        text: an event in each message
     watch in protobuf    bytes: an event in each message, without its length
@@ -18,7 +18,7 @@ from aiohttp import web
 from apiserver.errors import StatusError
 from apiserver.protocols.web_sockets import WebSocket, upgrade_to_socket
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response
-from apiserver.server.storage import Lines
+from apiserver.server.storage import EncodedLines
 
 LOG_TYPE = "text/plain"
 LOG_PROTOCOLS = ("", "binary.k8s.io", "base64.binary.k8s.io")
@@ -26,7 +26,7 @@ PIECE_BYTES = 32 * 1024
 
 
 async def send_messages(incoming: web.BaseRequest, response: Response, offered: str) -> web.StreamResponse:
-    """Returns when the response is over, or the client has hung up. offered: the client's subprotocols, separated by commas.
+    """Returns when the response is over, or the client has disconnected. offered: the client's subprotocols, separated by commas.
 
     Raises Forbidden if a log cannot be sent in any of them. Other clients get the first one, whatever it is.
     """
@@ -99,7 +99,7 @@ class _Messages:
                 yield data[start + 4 : end]
                 start = end
 
-    def deliver(self, lines: Lines) -> bool:
+    def deliver(self, lines: EncodedLines) -> bool:
         if self._socket.waiting_bytes > WATCH_BUFFER_BYTES:
             return False
         for message in self._split(lines.data):

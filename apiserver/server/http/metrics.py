@@ -1,4 +1,4 @@
-"""/metrics: the metrics of kube-apiserver that dashboards use, under the same names.
+"""/metrics: the Prometheus metrics of kube-apiserver that monitoring uses, under the same names.
 
 Requests are counted when they are served (request_counts.py); everything else is measured when /metrics is read. Only then is
 this module loaded, because it needs prometheus_client.

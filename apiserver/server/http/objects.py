@@ -1,4 +1,4 @@
-"""Handlers of stored objects: get, list, watch, create, update, patch and delete, for every resource.
+"""REST handlers for stored objects: get, list, watch, create, update, patch and delete, forevery resource.
 
 A handler takes the target of the request and returns the response. Subresources that are a part of the object, such as status,
 have the same handlers.
@@ -13,7 +13,7 @@ from apiserver.objects.kinds import Resource, decode_object
 from apiserver.objects.meta import Object, deep_copy, offload
 from apiserver.server.http.bodies import (
     WriteParameters,
-    drop_repeated_owners,
+    drop_duplicate_owners,
     patch_options,
     patch_type,
     read_configuration,
@@ -32,7 +32,7 @@ from apiserver.server.http.query import (
     parse_page_request,
     parse_selection,
 )
-from apiserver.server.http.requests import Request, Target
+from apiserver.server.http.requests import Request, RequestTarget
 from apiserver.server.http.responses import LIST_FORMS, READ_FORMS, Responder, Response
 from apiserver.server.http.watching import open_watch
 from apiserver.server.registry import (
@@ -46,7 +46,7 @@ from apiserver.server.registry import (
     parse_delete_options,
 )
 
-Handler = Callable[[Registry, Request, Target], Awaitable[Response]]
+Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
 """Handlers by name and verb. The name is that of a subresource, or PLURAL or PLURAL.GROUP of a resource that is not stored."""
 
@@ -55,14 +55,14 @@ CUSTOM_PATCHES = ["application/json-patch+json", "application/merge-patch+json",
 # Reads ----------------------------------------------------------------------------------------------------------------
 
 
-def find_object(registry: Registry, request: Request, target: Target) -> Response | None:
+def find_object(registry: Registry, request: Request, target: RequestTarget) -> Response | None:
     """Like `get` for a request without parameters. None: `get` has to wait."""
     responder = Responder(registry, request, target.resource, READ_FORMS)
     stored = registry.find_newest(target.resource, target.namespace, target.name)
     return None if stored is None or responder.format.media == YAML else responder.object(stored)
 
 
-async def get(registry: Registry, request: Request, target: Target) -> Response:
+async def get(registry: Registry, request: Request, target: RequestTarget) -> Response:
     responder = Responder(registry, request, target.resource, READ_FORMS)
     revision = asked_revision(request.query) if request.query.get("resourceVersion") else None
     stored = await registry.get(target.resource, target.namespace, target.name, revision)
@@ -71,7 +71,7 @@ async def get(registry: Registry, request: Request, target: Target) -> Response:
     return responder.object(stored)
 
 
-async def list_objects(registry: Registry, request: Request, target: Target) -> Response:
+async def list_objects(registry: Registry, request: Request, target: RequestTarget) -> Response:
     query = request.query
     responder = Responder(registry, request, target.resource, LIST_FORMS)
     check_list_options(query, is_watch=False)
@@ -83,7 +83,7 @@ async def list_objects(registry: Registry, request: Request, target: Target) -> 
     return await responder.page(page)
 
 
-async def watch(registry: Registry, request: Request, target: Target) -> Response:
+async def watch(registry: Registry, request: Request, target: RequestTarget) -> Response:
     query, resource = request.query, target.resource
     responder = Responder(registry, request, resource, LIST_FORMS, is_watch=True)
     check_list_options(query, is_watch=True)
@@ -98,7 +98,7 @@ async def watch(registry: Registry, request: Request, target: Target) -> Respons
 # Writes ---------------------------------------------------------------------------------------------------------------
 
 
-async def create(registry: Registry, request: Request, target: Target) -> Response:
+async def create(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
     responder = Responder(registry, request, resource, READ_FORMS)
     options = write_options(request, "CreateOptions")
@@ -107,7 +107,7 @@ async def create(registry: Registry, request: Request, target: Target) -> Respon
     return responder.object(stored, 201)
 
 
-async def update(registry: Registry, request: Request, target: Target) -> Response:
+async def update(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
     responder = Responder(registry, request, resource, READ_FORMS)
     options = write_options(request, "UpdateOptions")
@@ -127,14 +127,14 @@ async def update(registry: Registry, request: Request, target: Target) -> Respon
     except StatusError as error:
         if error.reason != "NotFound" or not resource.create_on_update or target.subresource:
             raise
-        obj = deep_copy(obj)  # it may share parts with the last state of the object
+        obj = deep_copy(obj)  # it may share fields with the last state of the object
         forget_revision(obj)
         stored = await registry.create(resource, target.namespace, obj, options.write)
         return responder.object(stored, 201)
     return responder.object(stored)
 
 
-async def patch(registry: Registry, request: Request, target: Target) -> Response:
+async def patch(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
     kind = patch_type(request.headers.get("content-type", ""))
     responder = Responder(registry, request, resource, READ_FORMS)
@@ -160,8 +160,8 @@ async def patch(registry: Registry, request: Request, target: Target) -> Respons
             raise a_patch.rejection(error, old) from None
         if obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version:
             raise bad_request("the patch may not change kind or apiVersion")
-        obj["metadata"] = dict(obj["metadata"])  # because others change it
-        request.warnings.extend((*warnings, *drop_repeated_owners(obj)))
+        obj["metadata"] = dict(obj["metadata"])  # because later steps change it
+        request.warnings.extend((*warnings, *drop_duplicate_owners(obj)))
         check_names(target.resource, obj["metadata"], target.namespace, target.name)
         return obj
 
@@ -171,7 +171,7 @@ async def patch(registry: Registry, request: Request, target: Target) -> Respons
 
 
 async def _apply(
-    registry: Registry, request: Request, target: Target, options: WriteParameters, responder: Responder
+    registry: Registry, request: Request, target: RequestTarget, options: WriteParameters, responder: Responder
 ) -> Response:
     config = await read_configuration(request, options.field_validation)
     stored, created = await apply_object(
@@ -198,7 +198,7 @@ def _options_in(query: Mapping[str, str]) -> Object:
     return options
 
 
-async def delete(registry: Registry, request: Request, target: Target) -> Response:
+async def delete(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
     responder = Responder(registry, request, resource, READ_FORMS)
     options = await _delete_options(request)
@@ -221,7 +221,7 @@ def _deleted_status(resource: Resource, obj: Object) -> Object:
     }
 
 
-async def delete_collection(registry: Registry, request: Request, target: Target) -> Response:
+async def delete_collection(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource, query = target.resource, request.query
     responder = Responder(registry, request, resource, LIST_FORMS)
     options = await _delete_options(request)
@@ -249,4 +249,4 @@ OBJECT_HANDLERS: Mapping[str, Handler] = {
     "delete": delete,
 }
 PART_HANDLERS: Mapping[str, Handler] = {"get": get, "update": update, "patch": patch}
-"""Of subresources that are a part of the object."""
+"""The handlers of subresources that are part of the object, such as status."""

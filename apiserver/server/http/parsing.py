@@ -1,6 +1,6 @@
 """Parses the path, query and headers of a request, and reads its body within limits.
 
-Clients send the same headers and URLs again and again. Parsed ones are remembered, up to a limit, so that most requests cost two
+Clients send the same headers and URLs repeatedly. Parsed ones are cached, up to a limit, so that most requests cost two
 look-ups in dictionaries.
 
 The pipeline reads the body after authorization. All unfinished bodies together have a limit: when it is reached, the connection
@@ -22,7 +22,7 @@ from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 
 MAX_KNOWN = 1024
-"""The number of parsed header blocks, and of URLs, that are remembered."""
+"""The number of parsed header blocks, and of URLs, that are cached."""
 MAX_KNOWN_BYTES = 4096
 MAX_PARAMETERS = 1000
 _ALL_VALUES = {"command": "\0", "ports": ","}
@@ -32,12 +32,15 @@ _LISTS = ("impersonate-", "x-remote-")
 """Repeated headers with these prefixes are all kept."""
 
 
-class Line(Protocol):
+class RequestConnection(Protocol):
     """The connection that a request arrives on.
 
-    expires_s: when the request has to be answered, on the clock of the event loop. certificate: the client's, as DER, checked by
-    TLS; b"" without one. is_from_pod: see Request. address: the client's. drain: waits until the client has read most of what was
-    written.
+    Attributes:
+        expires_s: The deadline for the response, on the clock of the event loop.
+        certificate: The client certificate (DER), verified by TLS; b"" without one.
+        is_from_pod: As in Request.
+        address: The client's address.
+        drain: Waits until the client has read most of what was written.
     """
 
     transport: asyncio.Transport | None
@@ -59,7 +62,7 @@ class Headers(NamedTuple):
     expects_continue: bool
 
 
-class Url(NamedTuple):
+class ParsedUrl(NamedTuple):
     """A parsed URL. path: decoded. query: the first value of each name. Requests share it, so nobody may change it."""
 
     path: str
@@ -80,12 +83,12 @@ def read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
     return found
 
 
-def read_url(raw: str) -> Url:
+def read_url(raw: str) -> ParsedUrl:
     """Raises ValueError for more than MAX_PARAMETERS."""
     return _read_known_url(raw) if len(raw) <= MAX_KNOWN_BYTES else _read_url(raw)
 
 
-def _read_url(raw: str) -> Url:
+def _read_url(raw: str) -> ParsedUrl:
     text = raw.partition("#")[0]
     if not text.startswith("/"):
         scheme, separator, rest = text.partition("://")
@@ -94,12 +97,12 @@ def _read_url(raw: str) -> Url:
     path, _, query_text = text.partition("?")
     query: dict[str, str] = {}
     if not query_text:
-        return Url(unquote(path), query)
+        return ParsedUrl(unquote(path), query)
     for name, value in parse_qsl(query_text, keep_blank_values=True, max_num_fields=MAX_PARAMETERS):
         if name in _ALL_VALUES and name in query:
             value = f"{query.pop(name)}{_ALL_VALUES[name]}{value}"
         query.setdefault(name, value)
-    return Url(unquote(path), query)
+    return ParsedUrl(unquote(path), query)
 
 
 _read_known_url = lru_cache(maxsize=MAX_KNOWN)(_read_url)
@@ -115,7 +118,7 @@ def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
             elif name in _JOINED:
                 text = f"{values[name]}, {text}"
         values[name] = text
-    if len(values.get("accept", "")) > MAX_ACCEPT_CHARS:  # because `negotiate` remembers it
+    if len(values.get("accept", "")) > MAX_ACCEPT_CHARS:  # because `negotiate` caches it
         values["accept"] = values["accept"][:MAX_ACCEPT_CHARS]
     expects = values.get("expect", "").lower() == "100-continue"
     return Headers(values, accepts_gzip(values.get("accept-encoding", "")), expects)
@@ -130,10 +133,10 @@ class Uploads:
     """Reads bodies. unfinished: the bytes that have arrived of each unfinished body, by connection, the oldest first."""
 
     def __init__(self) -> None:
-        self.unfinished: dict[Line, int] = {}
+        self.unfinished: dict[RequestConnection, int] = {}
         self._total = 0
 
-    async def read(self, connection: Line, headers: Headers, content: StreamReader) -> bytes:
+    async def read(self, connection: RequestConnection, headers: Headers, content: StreamReader) -> bytes:
         """Raises RequestEntityTooLarge, and BadRequest if the body is not valid HTTP."""
         if int(headers.values.get("content-length", "0")) > MAX_BODY_BYTES:
             raise _rejection()
@@ -156,7 +159,7 @@ class Uploads:
             self._total -= self.unfinished.pop(connection, 0)
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
-    def _count(self, connection: Line, size: int) -> None:
+    def _count(self, connection: RequestConnection, size: int) -> None:
         self.unfinished[connection] = self.unfinished.get(connection, 0) + size
         self._total += size
         while self._total > MAX_UNFINISHED_BYTES:

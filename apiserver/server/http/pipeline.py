@@ -1,9 +1,9 @@
-"""The steps that every request passes in the server.
+"""The request pipeline: the handler chain that every request passes through.
 
-    authenticate → authorize → count (429 if too many are served) → read the body → handler → response
+    authenticate → authorize → max-in-flight (429) → read the body → handler → response
 
 An auditor, if there is one, wraps these steps and logs requests and responses. An interceptor wraps both: it sees every request
-and its response, and may answer in place of the server.
+and its response, and may respond in place of the server.
 
 The body of a request that is rejected is never read. A request that impersonates a user (Impersonate-* headers) is authorized as
 that user. `handle` raises nothing: every exception becomes a response.
@@ -19,7 +19,7 @@ from typing import Protocol
 from apiserver.errors import no_such_resource, too_large
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import MAX_BODY_BYTES
-from apiserver.server.auth import Gate
+from apiserver.server.auth import AuthChain
 from apiserver.server.http.access import admit, try_admit
 from apiserver.server.http.discovery import (
     find_document,
@@ -31,11 +31,11 @@ from apiserver.server.http.discovery import (
 from apiserver.server.http.in_flight import READING, READING_METHODS, InFlight, Seat, too_many_requests
 from apiserver.server.http.objects import OBJECT_HANDLERS, Handler, Handlers, find_object
 from apiserver.server.http.request_counts import RequestCounts, Series
-from apiserver.server.http.requests import Request, Target
+from apiserver.server.http.requests import Request, RequestTarget
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_indented
 from apiserver.server.http.routes import find_handler, find_target
 from apiserver.server.registry import Registry, write_as
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 Serve = Callable[[Request], Awaitable[Response]]
 Extension = Callable[[Request, Serve], Awaitable[Response | None]]
@@ -59,7 +59,7 @@ class Pipeline:
     scheme       of the server's URL: "http" or "https"
     in_flight    limits how many requests are served at once
     interceptor  sees every request; may be replaced at any time, and requests that are being served keep theirs
-    extension    answers requests for API groups of other servers
+    extension    serves requests for API groups of other servers
     auditor      writes the audit log
     """
 
@@ -68,7 +68,7 @@ class Pipeline:
         registry: Registry,
         address: str,
         is_store_up: Callable[[], Awaitable[bool]],
-        gate: Gate,
+        gate: AuthChain,
         *,
         handlers: Handlers,
         extension: Extension,
@@ -101,7 +101,7 @@ class Pipeline:
     def find(self, request: Request, max_bytes: int) -> Response | None:
         """The response to a request without parameters for an object that is in memory.
 
-        None: `handle` has to answer another copy of the request, because it has to wait, or the response is an error or longer.
+        None: `handle` has to serve another copy of the request, because it has to wait, or the response is an error or longer.
         """
         if self.interceptor is not None or self.auditor is not None or wants_indented(request):
             return None
@@ -114,7 +114,7 @@ class Pipeline:
                 return None
             _, target, counts = found
             response = None if target.resource.deprecation else find_object(self._registry, request, target)
-        except Exception:  # `handle` answers with it
+        except Exception:  # `handle` responds with it
             return None
         if response is None or len(response.body) > max_bytes:
             return None
@@ -141,49 +141,54 @@ class Pipeline:
         if seat is None:
             return too_many_requests()
         if request.method in READING_METHODS:
-            return await self._answer(request, seat)
+            return await self._dispatch(request, seat)
         return await self._finish(request, seat)
 
     async def _finish(self, request: Request, seat: Seat) -> Response:
-        """Waits for a write, which is completed even if the client hangs up or its time is over: an object and the addresses that
-        were reserved for it must not get out of step. The time limits of the store bound how long this takes."""
-        answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        self._writes[answer] = asyncio.create_task(self._write(request, seat, answer))
+        """Waits for a write, which is completed even if the client disconnects or the request times out.
+
+        An object and the IPs that were reserved for it must stay consistent. The store's timeouts bound how long this
+        takes.
+        """
+        result: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        self._writes[result] = asyncio.create_task(self._write(request, seat, result))
         try:
-            return await answer  # like asyncio.shield, which takes twice as long
+            return await result  # like asyncio.shield, which takes twice as long
         except asyncio.CancelledError:
-            if not answer.cancelled():
-                _close_unread(answer.result())
+            if not result.cancelled():
+                _close_unread(result.result())
             raise
 
-    async def _write(self, request: Request, seat: Seat, answer: asyncio.Future[Response]) -> None:
+    async def _write(self, request: Request, seat: Seat, result: asyncio.Future[Response]) -> None:
         agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
         write_as(request.user.name, agent, manager, request.info.subresource)
         try:
-            response = await self._answer(request, seat)
-            if answer.cancelled():
+            response = await self._dispatch(request, seat)
+            if result.cancelled():
                 _close_unread(response)
             else:
-                answer.set_result(response)
+                result.set_result(response)
         finally:
-            del self._writes[answer]
-            if not answer.done():
-                answer.cancel()
+            del self._writes[result]
+            if not result.done():
+                result.cancel()
 
     async def stop(self, grace_s: float) -> None:
         """Waits up to `grace_s` seconds for writes that are not finished, then cancels them."""
         if self._writes:
             _, late = await asyncio.wait(self._writes.values(), timeout=grace_s)
-            await end_tasks(late)
+            await cancel_tasks(late)
 
-    async def _answer(self, request: Request, seat: Seat) -> Response:
-        """seat: what the request occupies in `in_flight`."""
+    async def _dispatch(self, request: Request, seat: Seat) -> Response:
+        """Serves an authorized request. `seat` is what it occupies in `in_flight`."""
         began_s = perf_counter()
         counts = None
         try:
             found = self._route(request)
             if found is None:
-                return await self._extension(request, self._find_own_page) or await self._find_own_page(request)
+                return await self._extension(request, self._serve_non_resource) or await self._serve_non_resource(
+                    request
+                )
             handler, target, counts = found
             if target.resource.deprecation:
                 request.warnings.append(target.resource.deprecation)
@@ -200,7 +205,7 @@ class Pipeline:
             counts.record(response.status, None if is_stream else perf_counter() - began_s)
         return response
 
-    def _route(self, request: Request) -> tuple[Handler, Target, Series] | None:
+    def _route(self, request: Request) -> tuple[Handler, RequestTarget, Series] | None:
         """The handler, the target and the metrics of a request; None for a path that is not below a served group version.
 
         Raises NotFound for a resource that is not served, MethodNotAllowed.
@@ -225,8 +230,8 @@ class Pipeline:
         resource, handler, counts = route
         return handler, find_target(resource, request), counts
 
-    async def _find_own_page(self, request: Request) -> Response:
-        """Documents about the server: discovery, OpenAPI, health and metrics."""
+    async def _serve_non_resource(self, request: Request) -> Response:
+        """Serves the non-resource endpoints: discovery, OpenAPI, health and metrics."""
         if request.path == "/metrics":
             from apiserver.server.http.metrics import CONTENT_TYPE, render_metrics
 

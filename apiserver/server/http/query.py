@@ -1,6 +1,6 @@
 """The query parameters of lists and watches: selectors, resourceVersion, limit and continue.
 
-Source of the rules: Kubernetes, apimachinery pkg/apis/meta/internalversion/validation, and the API concepts in its documentation.
+Upstream: apimachinery pkg/apis/meta/internalversion/validation, and the API concepts in its documentation.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ EXACT, NOT_OLDER_THAN = "Exact", "NotOlderThan"
 _NUMBER = re.compile(r"[+-]?[0-9]+")
 
 
-class Selection(NamedTuple):
+class SelectionPredicate(NamedTuple):
     """Which objects a list or a watch contains.
 
     accepts: None selects everything. key: namespace, labels and fields; equal selections have equal keys. trigger: the field by
@@ -46,13 +46,15 @@ class Selection(NamedTuple):
         return self.accepts if self.key[1] or self.key[2] else None
 
 
-def parse_selection(resource: Resource, namespace: str, name: str, query: Mapping[str, str]) -> Selection:
+def parse_selection(resource: Resource, namespace: str, name: str, query: Mapping[str, str]) -> SelectionPredicate:
     """Raises BadRequest for a selector that cannot be parsed, or names a field that this kind cannot be selected by."""
     labels_text, fields_text = query.get("labelSelector", ""), query.get("fieldSelector", "")
     if not labels_text and not fields_text and not name:
         if not namespace:
             return EVERYTHING
-        return Selection(_in_namespace(resource, namespace), (namespace, "", ""), _namespace_trigger(namespace))
+        return SelectionPredicate(
+            _in_namespace(resource, namespace), (namespace, "", ""), _namespace_trigger(namespace)
+        )
     labels = parse_label_selector(labels_text)
     if name:
         fields_text = f"metadata.name={name}" + (f",{fields_text}" if fields_text else "")
@@ -82,10 +84,10 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
             return False
         return matches_fields is None or matches_fields(stored.content)
 
-    return Selection(accepts, key, _find_trigger(resource, namespace, fields), accepts_view)
+    return SelectionPredicate(accepts, key, _find_trigger(resource, namespace, fields), accepts_view)
 
 
-EVERYTHING = Selection(None, ("", "", ""))
+EVERYTHING = SelectionPredicate(None, ("", "", ""))
 
 
 def _in_namespace(resource: Resource, namespace: str) -> Callable[[Stored], bool]:
@@ -128,7 +130,7 @@ def parse_bool(query: Mapping[str, str], name: str) -> bool:
 
 
 def parse_page_request(query: Mapping[str, str]) -> PageRequest:
-    """Which state and which part of a list the client asks for. Raises BadRequest."""
+    """Parses which revision and which page of a list the client asks for. Raises BadRequest."""
     text, limit = query.get("resourceVersion", ""), max(parse_number(query, "limit"), 0)
     if query.get("continue"):
         position = decode_continue(query["continue"])
@@ -144,7 +146,7 @@ def parse_page_request(query: Mapping[str, str]) -> PageRequest:
 
 
 def asked_revision(query: Mapping[str, str]) -> int:
-    """resourceVersion as a number; 0 if it is absent or "0". Raises BadRequest for other text."""
+    """resourceVersion as a number; 0 if it is absent or "0". Raises BadRequest for other values."""
     text = query.get("resourceVersion", "")
     try:
         return parse_revision(text)
@@ -154,7 +156,7 @@ def asked_revision(query: Mapping[str, str]) -> int:
 
 
 def parse_number(query: Mapping[str, str], name: str) -> int:
-    """0 if the parameter is absent. Raises BadRequest, with the error text of Go, for text that is not a 64-bit number."""
+    """0 if the parameter is absent. Raises BadRequest, with Go's error message, for a value that is not a 64-bit number."""
     text = query.get(name, "")
     if not text:
         return 0

@@ -19,9 +19,10 @@ Labels = tuple[str, str, str, str, str, str]
 
 
 class Series:
-    """The numbers of one kind of request. codes: the number of responses with each status.
+    """The counters of one kind of request.
 
-    durations: the number of responses in each bucket, of those over the last one, and the sum in seconds.
+    `codes` counts the responses by status. `durations` is a histogram: the count in each bucket, the count above the
+    last one, and the sum in seconds.
     """
 
     __slots__ = ("codes", "durations")
@@ -31,7 +32,7 @@ class Series:
         self.durations = [0.0] * (len(BUCKETS_S) + 2)
 
     def record(self, status: int, seconds: float | None) -> None:
-        """seconds: how long the response took; None if it is a stream."""
+        """Records a response. `seconds` is its latency, or None for a stream."""
         self.codes[status] = self.codes.get(status, 0) + 1
         if seconds is not None:
             self.durations[bisect_left(BUCKETS_S, seconds)] += 1
@@ -39,13 +40,13 @@ class Series:
 
 
 class RequestCounts:
-    """The numbers of one server."""
+    """The request counters of one server."""
 
     def __init__(self) -> None:
         self.series: dict[Labels, Series] = {}
 
     def find(self, info: RequestInfo) -> Series:
-        """The numbers of requests like this one."""
+        """The counters of requests like this one."""
         scope = "resource" if info.name else "namespace" if info.namespace else "cluster"
         verb = METHODS.get(info.verb) or info.verb.upper()
         labels = (verb, info.group, info.version, info.resource, info.subresource, scope)

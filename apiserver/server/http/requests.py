@@ -1,10 +1,10 @@
-"""A request, and what it asks for: the verb, resource, namespace and name, read from its method, path and query.
+"""Request and RequestInfo: the verb, resource, namespace and name, parsed from the method, path and query.
 
     /api/v1/…  /apis/GROUP/VERSION/…      then  [watch/][namespaces/NS/]PLURAL[/NAME[/SUBRESOURCE]]
 
 Authorization, limits, routing and metrics use this one RequestInfo, so the verb that was authorized is the one that is executed.
 It does not depend on what is served: a client without rights does not learn which resources exist.
-Source of the rules: Kubernetes, apiserver/pkg/endpoints/request/requestinfo.go.
+Upstream: apiserver/pkg/endpoints/request/requestinfo.go.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from urllib.parse import quote, urlencode
 from apiserver.errors import bad_request
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import parse_duration
-from apiserver.server.auth import ANONYMOUS_USER, Gate, User
+from apiserver.server.auth import ANONYMOUS_USER, AuthChain, User
 from apiserver.server.http.query import parse_bool
 
 REQUEST_TIMEOUT_S = 60.0
-"""The default of kube-apiserver's --request-timeout; then the answer is 504. A client may ask for less."""
+"""The default of kube-apiserver's --request-timeout; then the status is 504. A client may ask for less."""
 NAMESPACES = "namespaces"
 OTHER_VERB = ""
 """The verb of OPTIONS and all methods without one. Roles allow it with "*" only."""
@@ -103,14 +103,14 @@ class Request:
     unread        reads a body that has not arrived yet; the pipeline calls it after authorization
     user          set by the pipeline's authentication, or by a caller in the same process
     certificate   the client's, as DER, checked by TLS; b"" without one
-    is_from_pod   whether a program in a pod of this machine sends it
+    is_from_pod   whether a process in a pod on this host sent it
     gate          the access control of the server, set by the pipeline
     info          what the request asks for
     faults        what an interceptor has done to the request, for its log
     warnings      for the client, about the resource, the body and the object
     annotations   from admission, for the audit log, by key
     address       the client's, for the audit log; "" in the same process
-    shares_objects  whether a watch may answer with the server's own objects instead of lines, to a caller in the same process
+    shares_objects  whether a watch may yield the server's own objects instead of lines, to a caller in the same process
     """
 
     __slots__ = (
@@ -139,7 +139,7 @@ class Request:
         self.certificate = certificate
         self.is_from_pod = False
         self.unread = unread
-        self.gate: Gate
+        self.gate: AuthChain
         self.info = read_request_info(method, path, query)
         self.faults: list[str] = []
         self.warnings: list[str] = []
@@ -167,7 +167,7 @@ def request_timeout_s(query: Mapping[str, str]) -> float:
     return min(seconds, REQUEST_TIMEOUT_S) if seconds > 0 else REQUEST_TIMEOUT_S
 
 
-class Target(NamedTuple):
+class RequestTarget(NamedTuple):
     """The object or the collection that a request is for. namespace "": all, or the resource has none. name "": a collection."""
 
     resource: Resource

@@ -55,7 +55,7 @@ from apiserver.server.http.media import (
 )
 from apiserver.server.http.requests import Request
 from apiserver.server.registry import Registry
-from apiserver.server.storage import MAX_SHARED_BYTES, Lines, Page, Stored, end_of_part, size_of, size_of_page
+from apiserver.server.storage import MAX_SHARED_BYTES, EncodedLines, Page, Stored, end_of_chunk, size_of, size_of_page
 from kvcluster.errors import EtcdError, KvClusterError
 
 log = logging.getLogger(__name__)
@@ -67,7 +67,7 @@ YAML_FACTOR = 8
 ENCODE_AT_ONCE = 200
 """The number of objects of a list that are encoded in protobuf before other requests are served."""
 SHARED_PART_BYTES, PART_BYTES, SLOW_BYTES = 4 * LONG_BYTES, LONG_BYTES, LONG_BYTES // 8
-"""Parts of a long list: of objects that are encoded already, if all readers share the parts, and if not; and of other objects."""
+"""Chunk sizes of a long list: for encoded objects, with shared chunks and without; and for other objects."""
 META_VERSION, PARTIAL_MESSAGE = "meta.k8s.io/v1", "meta.v1.PartialObjectMetadata"
 
 READ_FORMS = (OBJECT, TABLE, PARTIAL)
@@ -77,7 +77,7 @@ LIST_FORMS = (OBJECT, TABLE, PARTIAL_LIST, PARTIAL)
 class Outlet(Protocol):
     """Receives what a live stream sends: a connection, or a queue. Its methods may not raise."""
 
-    def deliver(self, lines: Lines) -> bool:
+    def deliver(self, lines: EncodedLines) -> bool:
         """False: too much is waiting to be sent already, and the stream ends."""
         ...
 
@@ -93,12 +93,12 @@ class Outlet(Protocol):
 class BodyStream(Protocol):
     """A response body without a known end: `initial` first, piece by piece, then `attach`. `read_stream` does both."""
 
-    def initial(self) -> AsyncIterator[Lines]: ...
+    def initial(self) -> AsyncIterator[EncodedLines]: ...
 
     def attach(self, outlet: Outlet) -> None: ...
 
     def close(self) -> None:
-        """Must be called at the end. Safe to call twice."""
+        """Must be called at the end. Idempotent."""
         ...
 
 
@@ -117,7 +117,7 @@ class Response(NamedTuple):
     headers        a dict, or a CIMultiDict if a header may come several times
     body           sent first
     stream         a body without a known end, in place of `body` and `rest`
-    warnings       texts for Warning headers
+    warnings       messages for Warning headers
     rest           the shared end of the body
     tunnel         the connection that follows after the status 101
     is_upgradable  a client that asks for a WebSocket gets the body in its messages
@@ -144,10 +144,10 @@ MAX_WARNING_CHARS = 256
 
 def warning_values(warnings: Iterable[str]) -> list[str]:
     """Values of Warning headers (RFC 7234 5.5; Kubernetes uses code 299), each once, with the limits of Kubernetes."""
-    texts = list(dict.fromkeys(warnings))
-    if sum(map(len, texts)) > MAX_WARNINGS_CHARS:
-        texts = [text[:MAX_WARNING_CHARS] for text in texts[: MAX_WARNINGS_CHARS // MAX_WARNING_CHARS]]
-    quoted = (text.replace("\\", "\\\\").replace('"', '\\"') for text in texts)
+    messages = list(dict.fromkeys(warnings))
+    if sum(map(len, messages)) > MAX_WARNINGS_CHARS:
+        messages = [text[:MAX_WARNING_CHARS] for text in messages[: MAX_WARNINGS_CHARS // MAX_WARNING_CHARS]]
+    quoted = (text.replace("\\", "\\\\").replace('"', '\\"') for text in messages)
     return [f'299 - "{text}"' for text in quoted]
 
 
@@ -251,7 +251,7 @@ class Responder:
         return size_of(items) * (YAML_FACTOR if media == YAML else 1)
 
     async def page(self, page: Page) -> Response:
-        """A list, or a part of it. Its items in JSON are joined once for all clients that read it before it changes."""
+        """A list, or one page of it. Its JSON items are joined once for all clients that read it before it changes."""
         resource, (form, media) = self._resource, self.format
         metadata: Object = {"resourceVersion": str(page.revision)}
         if page.token:
@@ -330,7 +330,7 @@ class Responder:
 
         size = begin = 0
         while begin < len(items):
-            end = end_of_part(items, begin, SLOW_BYTES)
+            end = end_of_chunk(items, begin, SLOW_BYTES)
             size += len(await encode_some(items[begin:end]))
             begin = end
             await asyncio.sleep(0)
@@ -459,7 +459,7 @@ def status_response(error: StatusError, accept: str = "") -> Response:
 _INTERACTIVE_CLIENTS = ("curl", "Wget", "Mozilla/5.0")
 _TRUE = ("1", "t", "T", "true", "TRUE", "True")
 MAX_INDENTED_BYTES = 2 * LONG_BYTES
-"""Larger ones are long lists, which are indented part by part, and documents that kube-apiserver does not indent, either."""
+"""Larger ones are long lists, which are indented chunk by chunk, and documents that kube-apiserver does not indent, either."""
 
 
 def wants_indented(request: Request) -> bool:

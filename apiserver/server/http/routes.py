@@ -3,7 +3,7 @@
 A path that the resource does not have is a 404, and a method that the path does not have is a 405. Kubernetes registers each
 path of a built-in resource, but dispatches requests to custom resources by their verb, so the two differ in details.
 
-Source of the rules: Kubernetes, apiserver/pkg/endpoints/installer.go and apiextensions-apiserver/pkg/apiserver.
+Upstream: apiserver/pkg/endpoints/installer.go and apiextensions-apiserver/pkg/apiserver.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, PART_HANDLERS, Handler, Handlers
-from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, Target
+from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, RequestTarget
 
 PROXY = "proxy"
 """The only subresource of built-in resources that takes every method and a longer path."""
@@ -87,7 +87,7 @@ def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
         raise bad_request("name must be provided")
 
 
-def find_target(resource: Resource, request: Request) -> Target:
+def find_target(resource: Resource, request: Request) -> RequestTarget:
     """Returns the object or collection of a request that has a handler. Checks what `find_handler` does not depend on.
 
     Raises:
@@ -100,4 +100,4 @@ def find_target(resource: Resource, request: Request) -> Target:
         is_head = method == "HEAD"
         if (is_head and not resource.is_custom) or (info.verb == "watch" and method != "GET" and not is_head):
             raise method_not_allowed()
-    return Target(resource, info.namespace if resource.namespaced else "", info.name, info.subresource)
+    return RequestTarget(resource, info.namespace if resource.namespaced else "", info.name, info.subresource)

@@ -1,4 +1,4 @@
-"""Events of watches in the format that the client asked for: lines of JSON, or frames of protobuf.
+"""Encodes watch events in the negotiated format: JSON lines or protobuf frames.
 
 A renderer takes the objects that the watch cache holds. Watches whose renderers have the same key share the encoded events.
 """
@@ -47,7 +47,7 @@ class _ProtobufRenderer:
 
 
 class _TableRenderer:
-    """Tables of one row. Only the first event of a watch has the column definitions."""
+    """Tables of one row. Only the first event of a watch has `columnDefinitions`."""
 
     def __init__(self, resource: Resource, format: ResponseFormat, include: str, clock: Clock) -> None:
         self.key: Hashable = (format.form, format.media, include)

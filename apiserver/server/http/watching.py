@@ -1,8 +1,8 @@
-"""The body of a watch: the existing objects (if asked for), then changes and bookmarks, until its timeout.
+"""The response stream of a watch: the initial state (if requested), then changes and bookmarks, until its timeout.
 
-    resourceVersion "" or "0"       ADDED for every object, then changes
+    resourceVersion "" or "0"       ADDED forevery object, then changes
     resourceVersion N               changes after N
-    sendInitialEvents=true          ADDED for every object, a BOOKMARK that ends them, then changes
+    sendInitialEvents=true          ADDED forevery object, a BOOKMARK that ends them, then changes
 
 The objects are read at one revision, and the changes follow it: none is missed, and none comes twice. With sendInitialEvents the
 watch waits for a revision that the store has not reached, as in kube-apiserver. An error after the headers were sent is an ERROR
@@ -24,20 +24,20 @@ from random import Random
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.media import OBJECT, ResponseFormat, watch_content_type
-from apiserver.server.http.query import Selection, asked_revision, parse_bool, parse_number
+from apiserver.server.http.query import SelectionPredicate, asked_revision, parse_bool, parse_number
 from apiserver.server.http.responses import BodyStream, Outlet, Response
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
 from apiserver.server.registry import Registry
 from apiserver.server.storage import (
     ADDED,
-    Lines,
+    EncodedLines,
     Page,
     PageRequest,
     Render,
     SharedRender,
     Subscriber,
     WatchCache,
-    end_of_part,
+    end_of_chunk,
     join_lines,
 )
 
@@ -53,7 +53,7 @@ _random = Random()
 
 
 @dataclass(eq=False)
-class Watch:
+class WatchBodyStream:
     """A BodyStream, see responses.py.
 
     cache            the objects and changes of the resource
@@ -71,7 +71,7 @@ class Watch:
 
     cache: WatchCache
     resource: Resource
-    selection: Selection
+    selection: SelectionPredicate
     format: ResponseFormat
     render: Render | SharedRender
     _: KW_ONLY
@@ -104,7 +104,7 @@ class Watch:
             trigger=self.selection.trigger,
         )
 
-    async def initial(self) -> AsyncIterator[Lines]:
+    async def initial(self) -> AsyncIterator[EncodedLines]:
         """The objects that exist; or an ERROR event, if the watch cannot begin, and nothing after it."""
         try:
             if self.awaits:
@@ -115,7 +115,7 @@ class Watch:
                 self._subscribe()
         except StatusError as error:
             self._is_over = True
-            yield Lines(0, encode_error(error, self.format), 1)
+            yield EncodedLines(0, encode_error(error, self.format), 1)
             return
         page, self.page = self.page, None
         if page is not None:
@@ -123,9 +123,9 @@ class Watch:
                 yield piece
         if self.ends_initial:
             line = encode_bookmark(self.resource, self.revision, self.format, ends_initial_events=True)
-            yield Lines(self.revision, line, 1)
+            yield EncodedLines(self.revision, line, 1)
 
-    def _pieces(self, page: Page) -> Iterator[Lines]:
+    def _pieces(self, page: Page) -> Iterator[EncodedLines]:
         """Encoded once for all watches that begin at the same state, as those of all informers do after a restart."""
         items = page.items
         render = self.render
@@ -135,9 +135,9 @@ class Watch:
             found = None if shared is None else shared.find((render.key, begin))
             if found is not None:
                 data, begin = found
-                yield Lines(page.revision, data, 1)
+                yield EncodedLines(page.revision, data, 1)
                 continue
-            end = min(end_of_part(items, begin, INITIAL_BYTES), begin + INITIAL_LINES)
+            end = min(end_of_chunk(items, begin, INITIAL_BYTES), begin + INITIAL_LINES)
             pieces = [render(ADDED, items[at], not at) for at in range(begin, end)]
             lines = join_lines(page.revision, pieces)
             if shared is not None and not lines.shared:
@@ -164,7 +164,7 @@ class Watch:
             return
         self._end()
         if error is not None:
-            outlet.deliver(Lines(0, encode_error(error, self.format), 1))
+            outlet.deliver(EncodedLines(0, encode_error(error, self.format), 1))
             outlet.finish()
         elif self.cache.is_listed:
             outlet.abort()
@@ -194,7 +194,7 @@ class Watch:
         self._subscriber.group.flush()
         revision = max(self.revision, self.cache.revision)
         line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=False)
-        if not outlet.deliver(Lines(revision, line, 1)):
+        if not outlet.deliver(EncodedLines(revision, line, 1)):
             self.close()
             outlet.abort()
             return
@@ -207,7 +207,7 @@ class Watch:
             self._timer = None
 
     def close(self) -> None:
-        """Ends the watch at once. Safe to call twice."""
+        """Ends the watch at once. Idempotent."""
         self._end()
         if self._subscriber is not None:
             self.cache.unsubscribe(self._subscriber)
@@ -216,7 +216,7 @@ class Watch:
 # For callers in the same process --------------------------------------------------------------------------------------
 
 
-async def read_stream(stream: BodyStream) -> AsyncIterator[Lines]:
+async def read_stream(stream: BodyStream) -> AsyncIterator[EncodedLines]:
     """Everything that a connection would send. Raises ServerUnreachableError where it would be cut."""
     try:
         async for lines in stream.initial():
@@ -227,7 +227,7 @@ async def read_stream(stream: BodyStream) -> AsyncIterator[Lines]:
         stream.close()
 
 
-async def read_changes(stream: BodyStream) -> AsyncGenerator[Lines, None]:
+async def read_changes(stream: BodyStream) -> AsyncGenerator[EncodedLines, None]:
     """Everything after `initial`. Raises ServerUnreachableError as `read_stream` does."""
     queue = _Queue()
     stream.attach(queue)
@@ -236,7 +236,7 @@ async def read_changes(stream: BodyStream) -> AsyncGenerator[Lines, None]:
             for lines in waiting:
                 yield lines
         else:
-            yield Lines(waiting[-1].revision, b"".join([lines.data for lines in waiting]), len(waiting))
+            yield EncodedLines(waiting[-1].revision, b"".join([lines.data for lines in waiting]), len(waiting))
 
 
 class _Queue:
@@ -244,13 +244,13 @@ class _Queue:
 
     def __init__(self) -> None:
         self._is_cut = False
-        self._waiting: list[Lines] = []
+        self._waiting: list[EncodedLines] = []
         self._bytes = 0
         self._events = 0
         self._is_over = False
         self._has_changed = asyncio.Event()
 
-    def deliver(self, lines: Lines) -> bool:
+    def deliver(self, lines: EncodedLines) -> bool:
         self._bytes += len(lines.data)
         self._events += len(lines.shared)
         if self._bytes > MAX_WAITING_BYTES or self._events > MAX_WAITING_EVENTS:
@@ -267,7 +267,7 @@ class _Queue:
         self._is_cut = True
         self.finish()
 
-    async def get(self) -> list[Lines]:
+    async def get(self) -> list[EncodedLines]:
         """Waits for lines and returns all that are there; an empty list at the end.
 
         Raises ServerUnreachableError after an `abort`.
@@ -295,7 +295,7 @@ def _timeout_s(query: Mapping[str, str]) -> float:
 async def open_watch(
     registry: Registry,
     resource: Resource,
-    selection: Selection,
+    selection: SelectionPredicate,
     query: Mapping[str, str],
     format: ResponseFormat,
     *,
@@ -324,7 +324,7 @@ async def open_watch(
         render = build_renderer(resource, format, query.get("includeObject", ""), registry.clock)
     headers = {"Content-Type": watch_content_type(format)}
     try:
-        watch = Watch(
+        watch = WatchBodyStream(
             cache, resource, selection, format, render, revision=revision, page=page, awaits=awaits,
             ends_initial=wants_initial and wants_bookmarks, wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
         )  # fmt: skip

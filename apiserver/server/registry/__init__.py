@@ -1,15 +1,18 @@
-"""Reads, creates, updates and deletes objects, with the same steps for every resource.
+"""The generic registry: reads, creates, updates and deletes objects, with the same steps forevery resource.
 
-registry      create, update and delete
-resources     the served resources, their stores and watch caches
-stored_messages   reads objects that kube-apiserver has stored
-conversion    calls conversion webhooks of custom resources
-writes        the description of an update
-metadata      the metadata that the server sets: uids, generated names, times, and the owners of fields
-deletion      decides whether a delete removes an object now or marks it as being deleted
-apply         server-side apply
-event_limit   deletes the oldest events if there are too many
-writers       who has made the newest writes
+registry         create, update and delete
+resources        the served resources, their stores and watch caches
+stored_protobuf  reads objects that kube-apiserver has stored
+conversion       calls the conversion webhooks of custom resources
+writes           the description of an update
+metadata         server-managed metadata: UIDs, generated names, timestamps and managedFields
+deletion         graceful deletion and finalizers
+apply            server-side apply
+leases           etcd leases for objects with a TTL
+event_limit      deletes the oldest events if there are too many
+writers          the authors of recent writes
+
+Upstream: apiserver/pkg/registry/generic/registry.
 """
 
 from apiserver.server.admission import DeleteOptions, WriteOptions
@@ -19,6 +22,6 @@ from apiserver.server.registry.event_limit import limit_regularly
 from apiserver.server.registry.metadata import check_identity, check_names, check_namespace, forget_revision
 from apiserver.server.registry.registry import Allocator, Registry, Reservation
 from apiserver.server.registry.resources import as_served
-from apiserver.server.registry.stored_messages import convert_stored, find_unreadable
+from apiserver.server.registry.stored_protobuf import convert_stored, find_unreadable
 from apiserver.server.registry.writers import Writers, write_as
 from apiserver.server.registry.writes import Write, edited

@@ -1,6 +1,6 @@
-"""Converts custom resources to another version by calling a webhook (`spec.conversion.strategy: Webhook`).
+"""Calls CRD conversion webhooks (`spec.conversion.strategy: Webhook`) to convert custom resources.
 
-Source of texts and rules: Kubernetes, apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go.
+Upstream: apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ _FREE_METADATA = ("annotations", "labels")
 """The only metadata that a webhook may change."""
 
 Call = Callable[[Object, Object, float], Awaitable[Any]]
-"""(clientConfig, ConversionReview, timeout in seconds) → the decoded body of the answer. Raises Exception with the reason."""
+"""(clientConfig, ConversionReview, timeout in seconds) → the decoded body of the response. Raises Exception with the reason."""
 
 
 async def convert_by_webhook(
     call: Call, webhook: Mapping[str, Any], objects: Sequence[Object], api_version: str
 ) -> list[Object]:
-    """Returns new objects in another version. webhook: the definition's `spec.conversion.webhook`. objects: at least one.
+    """Returns new objects in another version. webhook: the CRD's `spec.conversion.webhook`. objects: at least one.
 
     Raises StatusError 500.
     """
@@ -48,8 +48,8 @@ async def _ask(call: Call, webhook: Mapping[str, Any], objects: Sequence[Object]
     version = next(each for each in webhook["conversionReviewVersions"] if each in _VERSIONS)
     request = {"uid": uid, "desiredAPIVersion": api_version, "objects": list(objects)}
     review = {"kind": "ConversionReview", "apiVersion": f"{GROUP}/{version}", "request": request}
-    answer = await call(webhook["clientConfig"], review, TIMEOUT_S)
-    response = answer.get("response") if isinstance(answer, dict) else None
+    reply = await call(webhook["clientConfig"], review, TIMEOUT_S)
+    response = reply.get("response") if isinstance(reply, dict) else None
     if not isinstance(response, dict):
         raise ValueError("no response provided")
     if response.get("uid") != uid:

@@ -1,4 +1,4 @@
-"""Decides what a delete does with an object:
+"""Graceful deletion and finalizers: decides what a delete request does with an object.
 
     KEEP         nothing: the object is being deleted already, and the request does not shorten its grace period
     MARK         set the deletionTimestamp: finalizers or a grace period delay the removal, which other clients complete
@@ -70,7 +70,7 @@ def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions)
     ):
         if not said or said == known:
             continue
-        if resource.has_spec_finalizers:  # Kubernetes has another text for namespaces
+        if resource.has_spec_finalizers:  # Kubernetes has another message for namespaces
             why = f"Precondition failed: {what} in precondition: {said}, {what} in object meta: {known}"
             raise conflict(resource.group, resource.plural, metadata["name"], why)
         why = (

@@ -1,4 +1,4 @@
-"""Leases of objects that exist for a limited time, such as events: the store removes them when their lease expires."""
+"""etcd leases for objects with a TTL, such as events: the store removes the objects when their lease expires."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SHARED_S = 60
 
 
 class Leases:
-    """Grants leases. lifetime_s: of all objects that have a lifetime; 0: as their kinds declare."""
+    """Grants leases. `lifetime_s` overrides the TTL of all objects that have one; 0 keeps the TTL of each kind."""
 
     def __init__(self, kv: Client, clock: Clock, lifetime_s: int) -> None:
         self._kv = kv

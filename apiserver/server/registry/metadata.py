@@ -1,6 +1,6 @@
-"""Sets the metadata that clients may not choose: uid, generated names, times, generation, and owners of fields (managedFields).
+"""Sets server-managed metadata: UID, generated names, timestamps, generation and managedFields.
 
-Owners of fields are recorded in the requested version, before admission and the hooks of the kind change the object. A write to
+Field managers are recorded in the requested version, before admission and the hooks of the kind change the object. A write to
 the object does not change the owners in its status, and a write to /status changes only those.
 
 Source of the rules: apiserver registry/rest (meta.go, create.go, update.go) and endpoints/handlers/fieldmanager.
@@ -19,10 +19,10 @@ from apiserver.objects.kinds import restore as restore_fields
 from apiserver.objects.meta import (
     FieldNode,
     Object,
-    Writer,
+    WriteContext,
     create_entries,
     deep_copy,
-    equal_but_for_times,
+    equal_ignoring_times,
     generate_name,
     immutable,
     sorted_json,
@@ -55,17 +55,17 @@ class Identities:
         self._created: Counter[str] = Counter()
 
     def uid(self, resource: Resource, namespace: str, name: str) -> str:
-        """A random UUID as text. Not made by the `uuid` module, which takes as long as encoding a pod."""
+        """A random UUID as a string. It avoids the `uuid` module, which takes as long as encoding a pod."""
         bits = self._random_for(f"{resource.storage_prefix}{namespace}/{name}").getrandbits(128)
         text = f"{bits & ~(0xF000 << 64 | 0xC000 << 48) | 0x4000 << 64 | 0x8000 << 48:032x}"
         return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
     def name(self, resource: Resource, namespace: str, base: str) -> str:
-        """base: the object's generateName."""
+        """Generates a name from `base`, the object's generateName."""
         return generate_name(base, self._random_for(f"{resource.storage_prefix}{namespace}/{base}").choice)
 
     def restart(self) -> None:
-        """Repeats the uids and names from the start, after the store was restored to another state."""
+        """Restarts the sequence of UIDs and names, after the store was restored to another state."""
         self._created.clear()
 
     def _random_for(self, place: str) -> Random:
@@ -110,14 +110,14 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
 
 
 def check_new_revision(metadata: Object) -> None:
-    """Rejects a new object with the resourceVersion of another one. Kubernetes ignores text that is no number here."""
+    """Rejects a new object with the resourceVersion of another one. Kubernetes ignores a non-numeric value here."""
     with contextlib.suppress(ValueError):
         if parse_revision(metadata.get("resourceVersion") or ""):
             raise bad_request("resourceVersion should not be set on objects to be created")
 
 
 def sent_revision(metadata: Object) -> int:
-    """The resourceVersion that a client sent with an update; 0 if there is none. Raises BadRequest if it is no number."""
+    """The resourceVersion that a client sent with an update; 0 if there is none. Raises BadRequest if it is not a number."""
     try:
         return parse_revision(metadata.get("resourceVersion") or "")
     except ValueError as error:
@@ -125,7 +125,7 @@ def sent_revision(metadata: Object) -> int:
 
 
 def forget_revision(obj: Object) -> None:
-    """For an update that creates its object. Raises BadRequest if the resourceVersion is no number."""
+    """For an update that creates its object. Raises BadRequest if the resourceVersion is not a number."""
     sent_revision(obj["metadata"])
     obj["metadata"].pop("resourceVersion", None)
 
@@ -134,7 +134,7 @@ def check_identity(resource: Resource, obj: Object, old: Object, *, is_replaced:
     """Compares the uid and the resourceVersion that a client sent with those of the stored object. is_replaced: see Write.
 
     A resourceVersion of 0 is none. Raises Conflict where they differ, Invalid for a missing resourceVersion where one is needed
-    and for a patch of the uid, BadRequest for a resourceVersion that is no number.
+    and for a patch of the uid, BadRequest for a resourceVersion that is not a number.
     """
     metadata, known = obj["metadata"], old["metadata"]
     uid = metadata.get("uid")
@@ -167,26 +167,26 @@ def restore(obj: Object, old: Object) -> None:
         metadata.setdefault("deletionGracePeriodSeconds", known["deletionGracePeriodSeconds"])
 
 
-# Owners of fields -----------------------------------------------------------------------------------------------------
+# Field managers -------------------------------------------------------------------------------------------------------
 
 
-def writer_of(resource: Resource, subresource: str, options: WriteOptions, now: str) -> Writer:
+def writer_of(resource: Resource, subresource: str, options: WriteOptions, now: str) -> WriteContext:
     """The Writer for a request, which says who changes which fields. resource: in the requested version."""
     reset, only = _NOTHING, _NOTHING
-    part = resource.rules.parts.get(subresource) if subresource else None
+    part = resource.rules.subresource_strategies.get(subresource) if subresource else None
     if subresource == "status":
         reset = resource.status_reset_fields
     elif part is not None and part.fields is not None:
         only = part.fields
     elif resource.has_status:
         reset = _STATUS
-    return Writer(options.manager, resource.api_version, subresource, now, reset, only)
+    return WriteContext(options.manager, resource.api_version, subresource, now, reset, only)
 
 
 def track_create(resource: Resource, obj: Object, options: WriteOptions, now: str) -> None:
     """Sets the managedFields of a new object. obj: in the version of `resource.rules`. resource: in the requested version.
 
-    Objects with a lifetime (events) have none, because managedFields would be nearly half of their size.
+    Objects with a TTL (events) have none, because managedFields would be nearly half of their size.
     """
     obj["metadata"].pop("managedFields", None)
     if resource.lifetime_s:
@@ -194,7 +194,7 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
     seen = resource.from_hub(deep_copy(obj)) if resource.follows_hub else obj
     if resource.has_status:
         seen = {key: value for key, value in seen.items() if key != "status"}
-    entries = create_entries(resource.shape, seen, Writer(options.manager, resource.api_version, "", now))
+    entries = create_entries(resource.shape, seen, WriteContext(options.manager, resource.api_version, "", now))
     if entries:
         obj["metadata"]["managedFields"] = entries
 
@@ -223,7 +223,7 @@ def is_unchanged(obj: Object, old: Object) -> bool:
         return sorted_json(obj) == sorted_json(old)  # because in Python, True == 1
     if not has_same_content(obj, old) or not has_same_metadata(obj, old):
         return False
-    return equal_but_for_times(obj["metadata"].get("managedFields"), old["metadata"].get("managedFields"))
+    return equal_ignoring_times(obj["metadata"].get("managedFields"), old["metadata"].get("managedFields"))
 
 
 def has_same_content(obj: Object, old: Object) -> bool:

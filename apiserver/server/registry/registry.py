@@ -1,7 +1,7 @@
-"""Creates, updates and deletes objects, with the same steps for every resource.
+"""The write path: creates, updates and deletes objects, with the same steps forevery resource.
 
     create   metadata → defaults → managedFields → admission → prepare → reserve → validate → admission → store
-    update   read → change → metadata → the same steps → store; from the start if another write came first
+    update   read → change → metadata → the same steps → store; retried on a conflict
     delete   read → preconditions → admission → decide (deletion.py) → remove, or mark as being deleted
 
 Admission plugins run twice: they change the object before it is prepared, and check it after it is validated. Quotas that count
@@ -78,7 +78,7 @@ MANY_LABELS = 1000
 
 
 FindCauses = Callable[[Object], list[Cause]]
-"""Returns what is wrong with an object."""
+"""Returns the field errors of an object."""
 
 
 class Reservation:
@@ -254,7 +254,7 @@ class Registry(ServedResources):
         name = write.name
         stored = await self._try_update(write, await self.get(resource, namespace, name))
         if stored is None:
-            # Updates that came second take turns. Otherwise each would start again for each of the others.
+            # Updates that lost a conflict are serialized. Otherwise each would retry once for each of the others.
             async with self._turns.setdefault((resource.storage_prefix, namespace, name), asyncio.Lock()):
                 for _ in range(MAX_CONFLICTS):
                     stored = await self._try_update(write, await self.get(resource, namespace, name))
@@ -273,16 +273,16 @@ class Registry(ServedResources):
         old = before.obj
         now = format_time(self.clock.now_s())
         seen = old if served is resource else as_served(served, before).obj
-        shares_parts = served.shares_parts and before.is_checked
+        shares_fields = served.shares_fields and before.is_checked
         if before.size_bytes > LARGE_BYTES:
-            obj = await offload(before.size_bytes, _change, write, seen, shares_parts)
+            obj = await offload(before.size_bytes, _change, write, seen, shares_fields)
         else:
-            obj = _change(write, seen, shares_parts)
+            obj = _change(write, seen, shares_fields)
         if served is not resource:
             obj = served.to_hub(obj)
         check_identity(resource, obj, old, is_replaced=write.is_replaced)
         restore(obj, old)
-        if not shares_parts or (not write.is_internal and obj.get("spec") is not old["spec"]):
+        if not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"]):
             resource.defaults(obj)
         if options.tracks_fields and not write.is_internal:
             track_update(served, subresource, obj, old, options, now)
@@ -409,7 +409,7 @@ class Registry(ServedResources):
         return await self.view(resource, stored), is_gone
 
     async def _delete(self, served: Resource, namespace: str, name: str, options: DeleteOptions) -> tuple[Stored, bool]:
-        """Like `delete`, but returns the object in the stored version."""
+        """Like `delete`, but returns the object in the storage version."""
         resource = served.stored
         store = self.store(resource)
         marked: Stored | None = None
@@ -508,10 +508,10 @@ class Registry(ServedResources):
         return stored if cache is None else cache.add(stored, obj)
 
 
-def _change(write: Write, old: Object, shares_parts: bool) -> Object:
-    """The changed object. It shares only parts with the old one that the next steps do not change in place."""
+def _change(write: Write, old: Object, shares_fields: bool) -> Object:
+    """The changed object. It shares with the old one only fields that the next steps do not change in place."""
     obj = write.change(old)
-    if not shares_parts:
+    if not shares_fields:
         own(obj, old)
     elif not write.is_internal and "spec" in obj and obj["spec"] is not old["spec"]:
         own(obj["spec"], old["spec"], 1)
@@ -520,7 +520,7 @@ def _change(write: Write, old: Object, shares_parts: bool) -> Object:
 
 def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Object) -> None:
     """Restores the fields that an update of the object or of this subresource may not change."""
-    part = resource.parts.get(subresource)
+    part = resource.subresource_strategies.get(subresource)
     if part is not None:
         part.prepare(obj, old)
     elif subresource == "status":
@@ -530,7 +530,7 @@ def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Obje
 
 
 def _causes_of_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
-    """What is wrong with an updated object. is_checked: see Stored."""
+    """The field errors of an updated object. `is_checked` is as in Stored."""
     resource = write.resource.rules
     causes = _compare(write, old, is_checked, obj)
     if causes and not resource.is_custom:
@@ -552,9 +552,9 @@ def _new_causes(find_causes: Callable[[Object], Causes], obj: Object, old: Objec
 
 
 def _compare(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
-    """Unchanged parts are not validated again."""
+    """Validates an update. Unchanged fields are not validated again."""
     resource, subresource = write.resource.rules, write.subresource
-    part = resource.parts.get(subresource)
+    part = resource.subresource_strategies.get(subresource)
     if part is not None:
         return resource.validate(obj) + part.validate_update(obj, old)
     if resource.validate_change is not None:

@@ -1,4 +1,4 @@
-"""The served resources, each with its store and the watch cache that answers reads and watches.
+"""The served resources, each with its store and the watch cache that serves reads and watches.
 
 If a client requests another version than the stored one (a view, see kinds/resource.py), objects are converted after they are
 read. `serve` replaces the catalog of resources when custom resources change.
@@ -14,7 +14,7 @@ from apiserver.errors import no_such_resource, not_found, service_unavailable
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import Object, deep_copy, split_api_version
 from apiserver.server.registry.conversion import Call, convert_by_webhook
-from apiserver.server.registry.stored_messages import convert_stored
+from apiserver.server.registry.stored_protobuf import convert_stored
 from apiserver.server.registry.writers import Writers
 from apiserver.server.storage import (
     NEWEST,
@@ -24,7 +24,7 @@ from apiserver.server.storage import (
     Stored,
     StoreWatch,
     WatchCache,
-    forget_parts,
+    clear_interned,
 )
 from kvcluster.client import Client
 from kvcluster.timing.clock import Clock
@@ -41,7 +41,7 @@ class ServedResources:
         self._kv = kv
         self._store_watch = StoreWatch(kv)
         self.writers = Writers(clock)
-        # By storage prefix, because a custom resource whose definition changes becomes another Resource with the same objects.
+        # By storage prefix, because a custom resource whose CRD changes becomes another Resource with the same objects.
         self._stored: dict[str, Resource] = {}
         self._by_name: dict[str, Resource] = {}
         self._stores: dict[str, ObjectStore] = {}
@@ -79,7 +79,7 @@ class ServedResources:
         for cache in self._caches.values():
             await cache.stop()
         await self._store_watch.stop()
-        forget_parts()
+        clear_interned()
 
     def store(self, resource: Resource) -> ObjectStore:
         """Raises NotFound if the catalog no longer has the resource."""
@@ -126,7 +126,7 @@ class ServedResources:
         return None if cache is None else cache.find_newest(namespace, name)
 
     def peek(self, resource: Resource, namespace: str, name: str) -> Object | None:
-        """An object if it is in memory in this version, perhaps in an older state. Nobody may change it."""
+        """An object if it is in memory in this version, perhaps in an older state. It is read-only."""
         cache = None if resource.hub is not None else self._caches.get(resource.storage_prefix)
         stored = None if cache is None else cache.find(namespace, name)
         return None if stored is None else stored.obj
@@ -142,7 +142,7 @@ class ServedResources:
     ) -> Page:
         """A page of objects. Raises 410, 504.
 
-        accepts: a selector, which gets objects in the stored version. accepts_view: one that gets them in that of the resource,
+        accepts: a selector, which gets objects in the storage version. accepts_view: one that gets them in that of the resource,
         and makes pages shorter.
         """
         page = await (await self.cache(resource)).read_page(namespace, accepts, request)
@@ -179,7 +179,7 @@ class ServedResources:
         return await convert_by_webhook(self.call_webhook, webhook, objects, api_version)
 
     async def to_stored(self, resource: Resource, obj: Object) -> Object:
-        """Converts an object to the stored version of a resource that is a view. May change the object."""
+        """Converts an object to the storage version of a resource that is a view. May change the object."""
         if resource.conversion is not None and resource.api_version != resource.stored.api_version:
             (obj,) = await self._convert(resource.conversion, [obj], resource.stored.api_version)
         return resource.to_hub(obj)
@@ -235,7 +235,7 @@ class ServedResources:
         Returns when the watched resources are listed again. The others are listed when they are needed.
         """
         self.writers.clear()
-        forget_parts()
+        clear_interned()
         watched = {prefix: cache for prefix, cache in self._caches.items() if len(cache.watches)}
         await self._store_watch.restart()
         results = await asyncio.gather(*(cache.start() for cache in watched.values()), return_exceptions=True)

@@ -1,4 +1,4 @@
-"""Remembers who has made the newest writes, because objects tell neither who has deleted them nor who has removed a field.
+"""Records the authors of recent writes, since objects do not show who deleted them or removed a field.
 
     write_as("ada", "kubectl/v1.37", manager="kubectl-edit")        # every later write of this task has this author
 
@@ -19,10 +19,14 @@ MAX_KEPT = 20_000
 MAX_WRITERS = 1000
 
 
-class Writer(NamedTuple):
-    """user: the name; "" for the API server itself. user_agent: as sent. manager: the field manager, if the client has named one.
+class WriteAuthor(NamedTuple):
+    """The author of a write.
 
-    subresource: the part of the object that it wrote, such as "status".
+    Attributes:
+        user: The username; "" for the API server itself.
+        user_agent: The User-Agent header.
+        manager: The field manager, if the client has named one.
+        subresource: The subresource that was written, such as "status".
     """
 
     user: str = ""
@@ -31,9 +35,9 @@ class Writer(NamedTuple):
     subresource: str = ""
 
 
-_find_writer = lru_cache(MAX_WRITERS)(Writer)  # most writes have the same few authors
-_SERVER = Writer()
-_writer: ContextVar[Writer] = ContextVar("writer", default=_SERVER)
+_find_writer = lru_cache(MAX_WRITERS)(WriteAuthor)  # most writes have the same few authors
+_SERVER = WriteAuthor()
+_writer: ContextVar[WriteAuthor] = ContextVar("writer", default=_SERVER)
 
 
 def write_as(user: str, user_agent: str, manager: str = "", subresource: str = "") -> None:
@@ -46,8 +50,8 @@ class Writers:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._newer: dict[int, tuple[float, Writer]] = {}
-        self._older: dict[int, tuple[float, Writer]] = {}
+        self._newer: dict[int, tuple[float, WriteAuthor]] = {}
+        self._older: dict[int, tuple[float, WriteAuthor]] = {}
 
     def record(self, revision: int) -> None:
         """Called after each write."""
@@ -55,7 +59,7 @@ class Writers:
             self._older, self._newer = self._newer, {}
         self._newer[revision] = self._clock.now_s(), _writer.get()
 
-    def find(self, revision: int) -> tuple[float, Writer] | None:
+    def find(self, revision: int) -> tuple[float, WriteAuthor] | None:
         """(seconds since the epoch, author) of a write; None if another client of the store made it, or if it is too old."""
         return self._newer.get(revision) or self._older.get(revision)
 
@@ -64,7 +68,7 @@ class Writers:
         """The first revision that is remembered; 0 if there is none."""
         return next(iter(self._older or self._newer), 0)
 
-    def after(self, revision: int) -> Iterator[tuple[int, tuple[float, Writer]]]:
+    def after(self, revision: int) -> Iterator[tuple[int, tuple[float, WriteAuthor]]]:
         """The writes after a revision, with their revisions."""
         return (write for part in (self._older, self._newer) for write in part.items() if write[0] > revision)
 

@@ -1,4 +1,4 @@
-"""The description of an update."""
+"""Write: the description of one update, which the registry applies and retries on a conflict."""
 
 from __future__ import annotations
 

@@ -1,17 +1,19 @@
-"""Stores objects in etcd, and keeps them in memory to answer reads and watches.
+"""The storage layer: keeps objects in etcd, and serves reads and watches from the watch cache.
 
 object_store     reads and writes the objects of one resource in the store, without a cache
 store_watch      one watch of the store for all resources
 watch_cache      the objects of one resource and their recent changes, in memory
-watches          the watches of clients, and the lines that they receive
+watches          dispatches events to the watches of clients
 stored           one stored object: its bytes and its revision
-pages            pages of lists, the parts in which long ones are encoded, and continue tokens
-interning        keeps equal parts of decoded objects only once in memory
-compaction       removes the old history of the store
+pagination       pages of lists, shared chunks of encoded lists, and continue tokens
+interning        deduplicates equal subtrees of decoded objects
+compaction       compacts the store's history
+
+Upstream: apiserver/pkg/storage.
 """
 
 from apiserver.server.storage.compaction import compact_regularly
-from apiserver.server.storage.interning import forget_parts
+from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.object_store import (
     UNCERTAIN_ERRORS,
     ObjectStore,
@@ -19,13 +21,13 @@ from apiserver.server.storage.object_store import (
     put_if_unchanged,
     read_with_retries,
 )
-from apiserver.server.storage.pages import (
+from apiserver.server.storage.pagination import (
     MAX_SHARED_BYTES,
+    ListPosition,
     Page,
-    Position,
-    SharedParts,
+    SharedChunks,
     decode_continue,
-    end_of_part,
+    end_of_chunk,
     size_of,
     size_of_page,
 )
@@ -37,12 +39,12 @@ from apiserver.server.storage.watches import (
     BOOKMARK,
     DELETED,
     MODIFIED,
+    EncodedLines,
     JsonRender,
-    Lines,
     Render,
     SharedRender,
     Subscriber,
     Trigger,
-    WatchLimits,
+    WatchCacheLimits,
     join_lines,
 )

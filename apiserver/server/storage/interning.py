@@ -1,4 +1,4 @@
-"""Keeps equal parts of decoded objects only once in memory, such as the tolerations and volumes of pods from one template.
+"""Interns equal subtrees of decoded objects, such as the tolerations and volumes of pods from one template.
 
 This makes a small pod two thirds smaller, and takes about as long as decoding it. It is safe because nobody may change decoded
 objects.
@@ -13,28 +13,33 @@ import orjson
 from apiserver.objects.meta import trim
 
 MAX_TEXT_BYTES = 400
-"""Larger parts are rarely equal, so only the parts inside them are compared."""
+"""Larger subtrees are rarely equal, so only their children are compared."""
 MAX_KNOWN = 20_000
-"""Maximum number of parts, and of texts, that are remembered; after that, all of them are forgotten."""
+"""The maximum number of interned subtrees, and of strings. Beyond it the table is cleared."""
 
 _known: dict[bytes, Any] = {}
 _strings: dict[str, str] = {}
 _NOTHING: dict[Any, Any] = {}
 
 
-def forget_parts() -> None:
-    """Frees what is remembered, when a server drops its objects. Other servers in the process only share less for a while."""
+def clear_interned() -> None:
+    """Clears the intern tables when a server drops its objects. Other servers in the process only share less for a
+    while.
+    """
     _known.clear()
     _strings.clear()
 
 
-def copy_parts(obj: Any, former: Any = None, original: Any = None, level: int = 0) -> Any:
-    """A copy of a decoded object, or of a part of it. What equals a part of an earlier copy is shared with it.
+def interned_copy(obj: Any, former: Any = None, original: Any = None, level: int = 0) -> Any:
+    """Copies a decoded object or a subtree of it, sharing whatever equals a subtree of an earlier copy.
 
-    former: the copy of the version before, which has most parts already. original: what `former` is a copy of; `obj` may share
-    unchanged parts with it, which are then not compared as JSON. level: 0 for a whole object.
+    Top-level fields, such as metadata and status, are rarely equal as a whole, so only their children are compared.
 
-    Its fields, such as metadata and status, are hardly ever equal as a whole, so only what is inside them is compared.
+    Args:
+        obj: The object or subtree.
+        former: The copy of the previous version, which already has most subtrees.
+        original: What `former` is a copy of. Subtrees that `obj` shares with it are not compared as JSON.
+        level: The depth; 0 for a whole object.
     """
     if len(_known) > MAX_KNOWN:
         _known.clear()
@@ -56,10 +61,10 @@ def copy_parts(obj: Any, former: Any = None, original: Any = None, level: int = 
                 continue
             text = orjson.dumps(value) if level else None
             if text is None or len(text) > MAX_TEXT_BYTES:
-                copy[key] = copy_parts(value, old, older, level + 1)
+                copy[key] = interned_copy(value, old, older, level + 1)
                 continue
             known = _known.get(text)
             if known is None:
-                known = _known[trim(text)] = copy_parts(value, old, older, level + 1)
+                known = _known[trim(text)] = interned_copy(value, old, older, level + 1)
             copy[key] = known
     return copy

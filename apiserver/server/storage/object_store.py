@@ -23,7 +23,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from apiserver.errors import StatusError, expired, too_large_resource_version
-from apiserver.server.storage.pages import Page, Position, encode_continue
+from apiserver.server.storage.pagination import ListPosition, Page, encode_continue
 from apiserver.server.storage.stored import Stored
 from kvcluster.client import Client, Compare, KeyValue, PutIfResult, PutOp, RangeResult, prefix_end
 from kvcluster.errors import (
@@ -37,15 +37,15 @@ from kvcluster.errors import (
     RequestTimeoutError,
     StoppedError,
 )
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 T = TypeVar("T")
 
 PAGE_KEYS = 1000
 """Keys read at a time for a page with a selector, so that a short page does not read a long list to its end."""
 RETRY_FOR_S = 15.0
-"""Three elections with etcd's timeouts; a request has a minute."""
-MIN_PAUSE_S, MAX_PAUSE_S = 0.02, 0.5
+"""Three elections with etcd's default timeouts; a request times out after a minute."""
+MIN_BACKOFF_S, MAX_BACKOFF_S = 0.02, 0.5
 
 UNCERTAIN_ERRORS = (
     TimeoutError,
@@ -57,7 +57,7 @@ UNCERTAIN_ERRORS = (
     StoppedError,
     ConnectionLostError,
 )
-"""Raised by clients of the store if a write may have happened or not."""
+"""The errors of store clients after which the outcome of a write is unknown."""
 
 
 class Replacement(NamedTuple):
@@ -110,24 +110,24 @@ class ObjectStore:
     ) -> Stored | None:
         """Returns None if the key exists, or one of the other objects has changed."""
         key = self.key(namespace, name)
-        answer = await put_if_unchanged(self.kv, key, value, mod_revision=0, lease=lease, also=also)
-        return Stored(key, value, self._written(answer)) if answer.succeeded else None
+        result = await put_if_unchanged(self.kv, key, value, mod_revision=0, lease=lease, also=also)
+        return Stored(key, value, self._written(result)) if result.succeeded else None
 
     async def replace(
         self, old: Stored, value: bytes, *, lease: int = 0, also: Sequence[Replacement] = ()
     ) -> Stored | None:
         """Returns None if the object has changed since `old`, or one of the others has changed."""
-        answer = await put_if_unchanged(self.kv, old.key, value, mod_revision=old.revision, lease=lease, also=also)
-        return Stored(old.key, value, self._written(answer)) if answer.succeeded else None
+        result = await put_if_unchanged(self.kv, old.key, value, mod_revision=old.revision, lease=lease, also=also)
+        return Stored(old.key, value, self._written(result)) if result.succeeded else None
 
     async def remove(self, old: Stored) -> Stored | None:
         """Returns the last state, with the revision of the deletion, or None if the object has changed since `old`."""
-        answer = await delete_if_unchanged(self.kv, old.key, mod_revision=old.revision)
-        return old.at(self._written(answer)) if answer.succeeded else None
+        result = await delete_if_unchanged(self.kv, old.key, mod_revision=old.revision)
+        return old.at(self._written(result)) if result.succeeded else None
 
-    def _written(self, answer: PutIfResult) -> int:
-        self._on_write(answer.revision)
-        return answer.revision
+    def _written(self, result: PutIfResult) -> int:
+        self._on_write(result.revision)
+        return result.revision
 
     async def revision(self) -> int:
         """The store's newest revision."""
@@ -139,12 +139,12 @@ class ObjectStore:
         items: list[Stored] = []
         revision = 0
         while True:
-            answer = await self._range(begin, end, revision, step)
-            revision = revision or answer.revision
-            items += [stored for kv in answer.kvs if (stored := self.read(kv)) is not None]
-            if not answer.more:
+            result = await self._range(begin, end, revision, step)
+            revision = revision or result.revision
+            items += [stored for kv in result.kvs if (stored := self.read(kv)) is not None]
+            if not result.more:
                 return items, revision
-            begin = answer.kvs[-1].key + b"\x00"
+            begin = result.kvs[-1].key + b"\x00"
 
     async def _range(self, begin: bytes, end: bytes, revision: int, limit: int) -> RangeResult:
         return await read_with_retries(lambda: self.kv.range(begin, end, revision=revision, limit=limit))
@@ -155,7 +155,7 @@ class ObjectStore:
         *,
         revision: int = 0,
         limit: int = 0,
-        position: Position | None = None,
+        position: ListPosition | None = None,
         accepts: Callable[[Stored], bool] | None = None,
         known: Callable[[KeyValue], Stored | None] | None = None,
     ) -> Page:
@@ -172,13 +172,13 @@ class ObjectStore:
         while True:
             step = (limit if accepts is None else PAGE_KEYS) if limit else 0
             try:
-                answer = await self._range(begin, end, revision, step)
+                result = await self._range(begin, end, revision, step)
             except CompactedError as error:
                 raise _expired(position) from error
             except FutureRevisionError as error:
                 raise too_large_resource_version(revision, await self.revision()) from error
-            revision = revision or answer.revision
-            for number, kv in enumerate(answer.kvs, 1):
+            revision = revision or result.revision
+            for number, kv in enumerate(result.kvs, 1):
                 stored = (known(kv) if known is not None else None) or self.read(kv)
                 begin = kv.key + b"\x00"
                 if stored is None:
@@ -186,17 +186,17 @@ class ObjectStore:
                 if accepts is None or accepts(stored):
                     items.append(stored)
                 if limit and len(items) == limit:
-                    left = answer.count - number
+                    left = result.count - number
                     if not left:
                         return Page(items, revision)
                     start = begin[len(prefix) :].decode()
-                    token = encode_continue(Position(revision, start))
+                    token = encode_continue(ListPosition(revision, start))
                     return Page(items, revision, token, left if accepts is None else None)
-            if not answer.more:
+            if not result.more:
                 return Page(items, revision)
 
 
-def _expired(position: Position | None) -> StatusError:
+def _expired(position: ListPosition | None) -> StatusError:
     if position is None:
         return expired("The resourceVersion for the provided list is too old.")
     error = expired(
@@ -205,7 +205,7 @@ def _expired(position: Position | None) -> StatusError:
         "results. Continuing with the provided token results in an inconsistent list - objects that were created, "
         "modified, or deleted between the time the first chunk was returned and now may show up in the list."
     )
-    error.continue_token = encode_continue(Position(-1, position.start))
+    error.continue_token = encode_continue(ListPosition(-1, position.start))
     return error
 
 
@@ -224,7 +224,7 @@ def put_if_unchanged(
 
 
 async def _put_all(kv: Client, replacements: Sequence[Replacement], lease: int) -> PutIfResult:
-    """lease: of the first key."""
+    """Writes all keys in one transaction. `lease` applies to the first key."""
     conditions = [Compare(one.key, "mod", "==", one.revision) for one in replacements]
     first, *others = replacements
     puts = [PutOp(first.key, first.value, lease), *(PutOp(one.key, one.value) for one in others)]
@@ -240,7 +240,7 @@ def delete_if_unchanged(kv: Client, key: bytes, *, mod_revision: int) -> Awaitab
 async def _write(
     kv: Client, key: bytes, mod_revision: int, write: Callable[[], Awaitable[PutIfResult]], value: bytes | None
 ) -> PutIfResult:
-    """value: what the key has after the write; None: the write deletes the key."""
+    """Writes, and retries until the outcome is known. `value` is the key's value afterwards; None for a deletion."""
     try:
         return await write()
     except UNCERTAIN_ERRORS as error:
@@ -248,19 +248,19 @@ async def _write(
 
     async def again() -> PutIfResult:
         found = await kv.get(key)
-        answer = PutIfResult(False, found.revision, found.kv)
+        result = PutIfResult(False, found.revision, found.kv)
         if mod_revision == (0 if found.kv is None else found.kv.mod_revision):
-            answer = await write()
-        now = answer.kv
-        if not answer.succeeded and value == (None if now is None else now.value):  # an earlier attempt has succeeded
-            return PutIfResult(True, answer.revision if now is None else now.mod_revision, now)
-        return answer
+            result = await write()
+        now = result.kv
+        if not result.succeeded and value == (None if now is None else now.value):  # an earlier attempt has succeeded
+            return PutIfResult(True, result.revision if now is None else now.mod_revision, now)
+        return result
 
     return await _retry(again, first)
 
 
 async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
-    """Repeats a read, or any other call that may be repeated, while the store has no leader."""
+    """Retries a read, or any other idempotent call, while the store has no leader."""
     try:
         return await read()
     except UNCERTAIN_ERRORS as error:
@@ -273,7 +273,7 @@ async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception) -> T:
     failures, last = 0, first
     while loop.time() < ends:
         failures += 1
-        await asyncio.sleep(back_off_s(failures, MIN_PAUSE_S, MAX_PAUSE_S))
+        await asyncio.sleep(backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
         try:
             return await attempt()
         except UNCERTAIN_ERRORS as error:

@@ -1,9 +1,9 @@
-"""Watches all objects of the API server in the store with one watch, and passes each change to the watch cache of its resource.
+"""A single etcd watch of all objects, which dispatches each event to the watch cache of its resource.
 
     stopped ──start──▶ opening ──▶ open ──the store compacted missing changes, or lost data──▶ opening …
 
 All caches advance together: they have every change up to `revision`. A consistent read asks the store for its newest revision
-(concurrent reads share one question), and waits until the watch has reached it. Writes outside of the prefix raise the store's
+(concurrent reads share one request), and waits until the watch has reached it. Writes outside of the prefix raise the store's
 revision without an event for this watch; then the store is asked for a progress notification. etcd before 3.4.31 and 3.5.13 sends
 it too early (etcd issue 15220), so with these versions the caller is told to read from the store instead.
 
@@ -26,7 +26,7 @@ from apiserver.server.storage.stored import Stored
 from kvcluster.client import Client, Event, Watcher, prefix_end
 from kvcluster.encoding.packed import Packed, Packer
 from kvcluster.errors import CompactedError, KvClusterError
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ ASK_PROGRESS_EVERY_S = 0.1
 PLAIN_BYTES = 16 * 1024 * 1024
 """Size of the newest objects that are not compressed. Reading a compressed one takes up to 50 µs more."""
 YIELD_EVERY = 100
-"""One in so many reads asks the store even if it need not, which lets other tasks run."""
+"""One in this many reads asks the store even if it need not, which lets other tasks run."""
 _PROBE = b"/registry/revision"
 
 
@@ -76,7 +76,7 @@ class StoreWatch:
         self._watcher: Watcher | None = None
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self._asking: asyncio.Future[None] | None = None
-        self._next_answer: asyncio.Task[int] | None = None
+        self._next_request: asyncio.Task[int] | None = None
         # Returns the revision of a store in the same process, or of a key in it, without waiting.
         self._look: Callable[..., int | None] | None = getattr(kv, "find_revision", None)
         self._looks = 0
@@ -85,7 +85,7 @@ class StoreWatch:
         self._progress_task: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None
 
-    # ---- life ----
+    # ---- lifecycle ----
 
     async def start(self) -> None:
         """Opens the watch. Waits until the store is available. Raises ServiceUnavailable after `stop`."""
@@ -100,9 +100,11 @@ class StoreWatch:
         return self._opened.is_set()
 
     async def stop(self) -> None:
-        """Safe to call twice."""
-        await end_tasks(task for task in (self._task, self._next_answer, self._progress_task, self._closing) if task)
-        self._task = self._next_answer = None
+        """Idempotent."""
+        await cancel_tasks(
+            task for task in (self._task, self._next_request, self._progress_task, self._closing) if task
+        )
+        self._task = self._next_request = None
         self._is_stopped = True
         self._opened.clear()
         self._stop_asking_progress()
@@ -152,7 +154,7 @@ class StoreWatch:
             self._opened.set()
             async for batch in watcher:
                 if batch.events:
-                    self._hand_out(batch.events)
+                    self._dispatch(batch.events)
                     # Not `batch.revision`: some servers send the store's revision, which may be newer than the events.
                     self._advance(batch.events[-1].kv.mod_revision)
                 else:
@@ -161,7 +163,7 @@ class StoreWatch:
             self._watcher = None
             await watcher.close()
 
-    def _hand_out(self, events: list[Event]) -> None:
+    def _dispatch(self, events: list[Event]) -> None:
         receivers = self._receivers
         begin = len(PREFIX)
         touched: dict[int, Receiver] = {}
@@ -216,10 +218,10 @@ class StoreWatch:
     async def newest(self) -> int:
         """The store's revision at the time of the call or later. Calls during a request to the store share the next request."""
         if self._asking is not None:
-            if self._next_answer is None:
-                self._next_answer = asyncio.get_running_loop().create_task(self._ask_after(self._asking))
-                self._next_answer.add_done_callback(_retrieve)
-            response = self._next_answer
+            if self._next_request is None:
+                self._next_request = asyncio.get_running_loop().create_task(self._ask_after(self._asking))
+                self._next_request.add_done_callback(_retrieve)
+            response = self._next_request
             await asyncio.wait({response})
             if not response.cancelled():  # by `stop`
                 return response.result()
@@ -227,7 +229,7 @@ class StoreWatch:
 
     async def _ask_after(self, asking: asyncio.Future[None]) -> int:
         await asyncio.wait({asking})  # does not cancel it, if this task is cancelled
-        self._next_answer = None  # later calls need another request
+        self._next_request = None  # later calls need another request
         return await self._ask()
 
     async def _ask(self) -> int:

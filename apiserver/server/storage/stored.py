@@ -1,8 +1,8 @@
-"""A stored object in several forms, each made when it is first needed.
+"""A stored object in several lazily computed forms: stored bytes, response bytes and decoded.
 
     value     the stored bytes: JSON without a resourceVersion
     encoded   the bytes with the resourceVersion, as clients get them
-    obj       the decoded object; nobody may change it
+    obj       the decoded object; read-only
     shared    the decoded object without managedFields, for all informers in this process; soon replaces `obj`
 
 The resourceVersion is the revision of the key. It is inserted into the stored bytes, so no read or watch encodes an object. Only
@@ -19,7 +19,7 @@ from collections.abc import Callable, Hashable
 import orjson
 
 from apiserver.objects.meta import Object, deep_copy, trim
-from apiserver.server.storage.interning import copy_parts
+from apiserver.server.storage.interning import interned_copy
 from kvcluster.encoding.packed import Packed
 
 _FIRST: Object = {"kind": "", "apiVersion": "", "metadata": None}
@@ -44,7 +44,7 @@ MAX_REVISION = 2**63 - 1
 
 
 def parse_revision(text: str) -> int:
-    """A resourceVersion as a number; 0 for "". Raises ValueError with the text of Go's parser."""
+    """A resourceVersion as a number; 0 for "". Raises ValueError with the message of Go's parser."""
     if not text:
         return 0
     if not (text.isascii() and text.isdecimal()):
@@ -98,9 +98,9 @@ _encoded = _Kept("_encoded")
 class Stored:
     """A stored object. revision: becomes the resourceVersion; 0: the object was not stored (dry run).
 
-    origin: for an object in another version, the object in the stored version. message: the object in protobuf, set by the first
-    caller that encodes it. is_checked: whether this server has set the defaults and validated the object, so that unchanged parts
-    need neither.
+    origin: for an object in another version, the object in the storage version. message: the object in protobuf, set by the first
+    caller that encodes it. is_checked: whether this server has set the defaults and validated the object, so that unchanged
+    fields need neither.
     """
 
     __slots__ = (
@@ -162,7 +162,7 @@ class Stored:
 
     @property
     def obj(self) -> Object:
-        """The decoded object, with its resourceVersion. Nobody may change it."""
+        """The decoded object, with its resourceVersion. It is read-only."""
         obj = self._obj
         if obj is None:
             obj = self._decode()
@@ -185,9 +185,9 @@ class Stored:
 
     @property
     def shared(self) -> Object:
-        """The decoded object without managedFields, for informers in this process. Nobody may change it.
+        """The decoded object without managedFields, for informers in this process. It is read-only.
 
-        A client that changes it misleads other clients, but does no harm to writes: `obj` has no part in common with it.
+        A client that changes it misleads other clients, but does no harm to writes: `obj` shares nothing with it.
         """
         return self._shared or self._share(None)
 
@@ -195,7 +195,7 @@ class Stored:
         obj = self._obj or self._decode()
         metadata = {key: value for key, value in obj["metadata"].items() if key != "managedFields"}
         known = (None, None) if former is None else (former._shared, former._obj)
-        shared = self._shared = copy_parts({**_FIRST, **obj, "metadata": metadata}, *known)
+        shared = self._shared = interned_copy({**_FIRST, **obj, "metadata": metadata}, *known)
         if self._obj is not None:
             self._keep(self._obj)
         return shared

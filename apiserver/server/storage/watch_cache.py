@@ -1,4 +1,4 @@
-"""Keeps the objects of one resource and their recent changes in memory, to answer reads and watches.
+"""The watch cache (upstream: storage/cacher): the objects of one resource and their recent changes, in memory.
 
     unlisted ──start──▶ listing ──▶ listed: each change goes into the objects, into the ring of recent changes and to the watches
         ▲                                │
@@ -35,24 +35,24 @@ from sortedcontainers import SortedDict
 from apiserver.errors import expired, service_unavailable, too_large_resource_version
 from apiserver.objects.meta import Object
 from apiserver.server.storage.object_store import ObjectStore
-from apiserver.server.storage.pages import Page, Position, SharedParts, encode_continue
+from apiserver.server.storage.pagination import ListPosition, Page, SharedChunks, encode_continue
 from apiserver.server.storage.store_watch import StoreWatch
 from apiserver.server.storage.stored import Stored
 from apiserver.server.storage.watches import (
     Accepts,
-    Change,
-    Groups,
+    CacheEvent,
     Render,
     SharedEvent,
     SharedRender,
     Subscriber,
     Trigger,
-    WatchLimits,
+    WatchCacheLimits,
+    WatchGroups,
     join_lines,
 )
 from kvcluster.client import Event, KeyValue, prefix_end
 from kvcluster.errors import CompactedError
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 WAIT_S = 3.0
 """How long a read waits for a revision that the store has not reached."""
@@ -61,7 +61,7 @@ MAX_WRITTEN = 1000
 MAX_PAGES = 8
 """Maximum number of complete lists that are kept; after that, all are dropped."""
 LIST_KEYS = 10_000
-"""Keys read at a time: one answer with 100,000 objects would block the event loop."""
+"""Keys read at a time: one response with 100,000 objects would block the event loop."""
 SELECT_BYTES = 4 * 1024 * 1024
 """Objects that are compared with a selector at a time, which may have to decode them."""
 
@@ -75,7 +75,7 @@ class PageRequest(NamedTuple):
     revision: int | None = None
     is_exact: bool = False
     limit: int = 0
-    position: Position | None = None
+    position: ListPosition | None = None
 
 
 NEWEST = PageRequest()
@@ -91,7 +91,7 @@ class WatchCache:
         self,
         store: ObjectStore,
         store_watch: StoreWatch,
-        limits: WatchLimits = WatchLimits(),
+        limits: WatchCacheLimits = WatchCacheLimits(),
         *,
         keeps_decoded: bool = True,
     ) -> None:
@@ -104,12 +104,12 @@ class WatchCache:
         self.is_listed = False
         """Whether the cache has the objects. `subscribe` fails between the loss of the store watch and the next list."""
         self.events_sent = 0
-        self.watches = Groups()
+        self.watches = WatchGroups()
         self._limits = limits
         self._keeps_decoded = keeps_decoded
         self._prefix = store.prefix.encode()
         self._objects: SortedDict[bytes, Stored] = SortedDict()
-        self._ring: deque[Change] = deque()
+        self._ring: deque[CacheEvent] = deque()
         self._ring_bytes = 0
         self._oldest = 0  # the ring has all changes after this revision
         self._listed_revision = 0
@@ -120,7 +120,7 @@ class WatchCache:
         self._expected: dict[bytes, tuple[bytes, Object]] = {}  # values that are being written, and their objects
         self._pages: dict[str, Page] = {}  # complete lists by namespace, until something changes
 
-    # ---- life ----
+    # ---- lifecycle ----
 
     async def start(self) -> None:
         """Lists the objects, unless they are listed. Raises the errors of the store, and ServiceUnavailable after `stop`."""
@@ -144,7 +144,7 @@ class WatchCache:
         """Ends every watch."""
         self.store_watch.remove(self._prefix, self)
         if self._listing is not None:
-            await end_tasks([self._listing])
+            await cancel_tasks([self._listing])
         self.is_listed = False
         self.watches.end_all()
         self._forget()
@@ -181,7 +181,7 @@ class WatchCache:
             self._forget()
 
     def renew(self) -> None:
-        """Ends every watch after the definition of the resource has changed, so that clients start new ones."""
+        """Closes every watch after the resource's CRD has changed, so that clients start new ones."""
         was_listed, self.is_listed = self.is_listed, False  # tells the watches that their clients were not too slow
         self.watches.end_all()
         self.is_listed = was_listed
@@ -223,7 +223,7 @@ class WatchCache:
         return await self.store.find(namespace, name)
 
     def find_newest(self, namespace: str, name: str) -> Stored | None:
-        """An object that has not changed, whatever else is being written. None: it takes `read` to find out."""
+        """An object that is known to be current, whatever else is being written. None means that `read` must find out."""
         stored = self.find(namespace, name) if self.is_listed else None
         return stored if stored is not None and self.store_watch.has(stored.key, stored.revision) else None
 
@@ -273,10 +273,12 @@ class WatchCache:
         return stored if stored is not None and stored.revision == kv.mod_revision else None
 
     def objects(self, namespace: str = "") -> list[Object]:
-        """All objects in the cache, or those of a namespace. Nobody may change them."""
+        """All objects in the cache, or those of a namespace. They are read-only."""
         return [stored.obj for stored in (self._pages.get(namespace) or self.page(namespace)).items]
 
-    def page(self, namespace: str = "", *, revision: int = 0, limit: int = 0, position: Position | None = None) -> Page:
+    def page(
+        self, namespace: str = "", *, revision: int = 0, limit: int = 0, position: ListPosition | None = None
+    ) -> Page:
         """A page of the cached objects; limit and position as in ObjectStore.list. revision: of the page; 0 = the newest."""
         objects = self._objects
         revision = revision or self.revision
@@ -291,7 +293,7 @@ class WatchCache:
         if not limit:
             every = list(objects.values()) if begin == self._prefix else [objects[key] for key in keys]
             return (
-                self._keep(namespace, Page(every, revision, shared=SharedParts()))
+                self._keep(namespace, Page(every, revision, shared=SharedChunks()))
                 if is_whole
                 else Page(every, revision)
             )
@@ -301,7 +303,7 @@ class WatchCache:
         return Page(items, revision, _token(revision, prefix, first[-1]), left) if left else Page(items, revision)
 
     async def _select(
-        self, whole: Page, namespace: str, accepts: Accepts, limit: int, position: Position | None
+        self, whole: Page, namespace: str, accepts: Accepts, limit: int, position: ListPosition | None
     ) -> Page:
         """The objects that a selector accepts. Lets others work after every SELECT_BYTES. whole: the list without selector."""
         every = whole.items
@@ -322,7 +324,7 @@ class WatchCache:
                 await asyncio.sleep(0)
         return Page(items, revision)
 
-    def changes_after(self, revision: int) -> list[Change] | None:
+    def changes_after(self, revision: int) -> list[CacheEvent] | None:
         """The changes after a revision, the oldest first; None if the ring no longer has all of them."""
         if revision < self._oldest or not self.is_listed:
             return None
@@ -338,15 +340,15 @@ class WatchCache:
         return page
 
     def expect(self, key: bytes, value: bytes, obj: Object) -> None:
-        """Called before a write, whose change often arrives before the answer: saves decoding `value`, which is `obj`.
+        """Called before a write, whose change often arrives before the response: saves decoding `value`, which is `obj`.
 
-        `add` or `expect_no_more` must follow. Nobody may change the object any more.
+        `add` or `expect_no_more` must follow. The object is read-only afterwards.
         """
         if self._keeps_decoded:
             self._expected[key] = value, obj
 
     def expect_no_more(self, key: bytes) -> None:
-        """Safe to call twice."""
+        """Idempotent."""
         self._expected.pop(key, None)
 
     def add(self, stored: Stored, obj: Object) -> Stored:
@@ -445,7 +447,7 @@ class WatchCache:
         self.changed_revision = revision
         if self._pages:
             self._forget_pages()
-        change = Change(revision, now, before)
+        change = CacheEvent(revision, now, before)
         self.watches.publish(change)
         if now is None:
             change.slim()
@@ -453,7 +455,7 @@ class WatchCache:
             now.slim()
         self._remember(change)
 
-    def _remember(self, change: Change) -> None:
+    def _remember(self, change: CacheEvent) -> None:
         ring, limits = self._ring, self._limits
         ring.append(change)
         if change.before is not None:
@@ -476,7 +478,7 @@ class WatchCache:
             self._forget_oldest()
 
     def flush(self) -> None:
-        """Called after each batch of changes, and after the pause of a group (see watches.py)."""
+        """Called after each batch of changes, and after the batching delay of a group (see watches.py)."""
         if not self.watches.published:
             return
         loop = asyncio.get_running_loop()
@@ -493,4 +495,4 @@ class WatchCache:
 
 def _token(revision: int, prefix: bytes, last: bytes) -> str:
     """The continue token after a page. last: the key of its last object."""
-    return encode_continue(Position(revision, f"{last[len(prefix) :].decode()}\0"))
+    return encode_continue(ListPosition(revision, f"{last[len(prefix) :].decode()}\0"))

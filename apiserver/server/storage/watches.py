@@ -1,4 +1,4 @@
-"""Delivers the changes of one resource to its watches.
+"""Watch fan-out: dispatches the events of one resource to its watchers.
 
 The event that a watch with a selector gets depends on whether the object matched before the change and matches after it:
 
@@ -41,7 +41,7 @@ Accepts = Callable[[Stored], bool]
 
 
 class SharedEvent(NamedTuple):
-    """A watch event for a client in the same process, which gets no encoded line. Nobody may change the object."""
+    """A watch event for a client in the same process, which gets no encoded line. The object is read-only."""
 
     type: str
     object: Object
@@ -79,7 +79,7 @@ class JsonRender:
         return b"".join((b'{"type":"', type.encode(), b'","object":', stored.encoded, b"}\n"))
 
 
-class WatchLimits(NamedTuple):
+class WatchCacheLimits(NamedTuple):
     """Limits of a watch cache.
 
     ring, ring_bytes: recent changes, for watches that start in the past; a watch that starts before them gets 410.
@@ -92,7 +92,7 @@ class WatchLimits(NamedTuple):
     queue_bytes: int = 16 * 1024 * 1024
 
 
-class Change:
+class CacheEvent:
     """A change of one object. now: None for a deletion; before: None for a creation."""
 
     __slots__ = ("revision", "now", "before", "size_bytes", "_deleted")
@@ -121,7 +121,7 @@ class Change:
             self._deleted.slim()
 
 
-class Lines:
+class EncodedLines:
     """The lines of one or more changes, shared by the watches of a group. revision: of the last change.
 
     shared: the events for clients in the same process, instead of `data`.
@@ -144,14 +144,14 @@ class Lines:
         return self._framed
 
 
-def join_lines(revision: int, pieces: list[Any]) -> Lines:
+def join_lines(revision: int, pieces: list[Any]) -> EncodedLines:
     """pieces: at least one, all made by the same Render."""
     if type(pieces[0]) is SharedEvent:
-        return Lines(revision, b"", len(pieces), tuple(pieces))
-    return Lines(revision, pieces[0] if len(pieces) == 1 else b"".join(pieces), len(pieces))
+        return EncodedLines(revision, b"", len(pieces), tuple(pieces))
+    return EncodedLines(revision, pieces[0] if len(pieces) == 1 else b"".join(pieces), len(pieces))
 
 
-Deliver = Callable[[Lines], bool]
+Deliver = Callable[[EncodedLines], bool]
 """Sends lines to the client of a watch. Returns False if the client has too many unread lines; then its watch is ended."""
 
 End = Callable[[StatusError | None], None]
@@ -176,12 +176,12 @@ class Subscriber:
         "group", "after", "is_first", "deliver", "_queue", "_lines", "_bytes", "_limits", "_end", "_is_over", "_error",
     )  # fmt: skip
 
-    def __init__(self, limits: WatchLimits, group: Group, after: int, is_first: bool) -> None:
+    def __init__(self, limits: WatchCacheLimits, group: WatchGroup, after: int, is_first: bool) -> None:
         self.group = group
         self.after = after
         self.is_first = is_first
         self.deliver: Deliver = self._enqueue
-        self._queue: list[Lines] = []
+        self._queue: list[EncodedLines] = []
         self._lines = 0
         self._bytes = 0
         self._limits = limits
@@ -189,7 +189,7 @@ class Subscriber:
         self._is_over = False
         self._error: StatusError | None = None
 
-    def _enqueue(self, lines: Lines) -> bool:
+    def _enqueue(self, lines: EncodedLines) -> bool:
         self._lines += lines.count
         self._bytes += len(lines.data)
         if self._lines > self._limits.queue or self._bytes > self._limits.queue_bytes:
@@ -209,7 +209,7 @@ class Subscriber:
             self.group.drop(self)
 
     def end(self, error: StatusError | None = None) -> None:
-        """Safe to call twice."""
+        """Idempotent."""
         if not self._is_over:
             self._is_over = True
             self._error = error
@@ -219,7 +219,7 @@ class Subscriber:
                 end(error)
 
 
-class Group:
+class WatchGroup:
     """Watches with the same selector and media type.
 
     members: share the same lines. newcomers: get lines of their own until they have reached the revision of the members.
@@ -243,7 +243,7 @@ class Group:
         self._pending: list[bytes | SharedEvent] = []
         self._revision = 0
 
-    def publish(self, change: Change, lines: dict[Hashable, bytes | SharedEvent]) -> bool:
+    def publish(self, change: CacheEvent, lines: dict[Hashable, bytes | SharedEvent]) -> bool:
         """Adds the line of a change to those that the next `flush` delivers. Returns False if the change is not for this group.
 
         lines: the lines of this change that other groups have made.
@@ -290,15 +290,15 @@ class Group:
         self.newcomers.pop(subscriber, None)
 
 
-class Groups:
+class WatchGroups:
     """All groups of watches of one resource."""
 
     def __init__(self) -> None:
-        self._groups: dict[Hashable, Group] = {}
-        self._untriggered: dict[Group, None] = {}
+        self._groups: dict[Hashable, WatchGroup] = {}
+        self._untriggered: dict[WatchGroup, None] = {}
         # label of the trigger → (its `read`, value → groups)
-        self._triggered: dict[str, tuple[Callable[[Stored], str], dict[str, dict[Group, None]]]] = {}
-        self.published: dict[Group, None] = {}
+        self._triggered: dict[str, tuple[Callable[[Stored], str], dict[str, dict[WatchGroup, None]]]] = {}
+        self.published: dict[WatchGroup, None] = {}
         """Groups with lines that `flush` has to deliver."""
 
     def __len__(self) -> int:
@@ -306,12 +306,12 @@ class Groups:
 
     def join(
         self, key: Hashable, accepts: Accepts | None, render: Render | SharedRender, trigger: Trigger | None
-    ) -> Group:
+    ) -> WatchGroup:
         """Returns the group for this selector and media type, after flushing it. key: identifies the selector."""
         key = (key, render.key)
         group = self._groups.get(key)
         if group is None:
-            group = self._groups[key] = Group(key, accepts, render, trigger)
+            group = self._groups[key] = WatchGroup(key, accepts, render, trigger)
             if trigger is None:
                 self._untriggered[group] = None
             else:
@@ -320,7 +320,7 @@ class Groups:
         group.flush()
         return group
 
-    def remove_if_empty(self, group: Group) -> None:
+    def remove_if_empty(self, group: WatchGroup) -> None:
         if group.members or group.newcomers or self._groups.get(group.key) is not group:
             return
         del self._groups[group.key]
@@ -334,7 +334,7 @@ class Groups:
             if not by_value:
                 del self._triggered[trigger.label]
 
-    def publish(self, change: Change) -> None:
+    def publish(self, change: CacheEvent) -> None:
         lines: dict[Hashable, bytes | SharedEvent] = {}
         published = self.published
         for group in self._untriggered:
@@ -352,7 +352,7 @@ class Groups:
                     except Exception as error:
                         self._fail(group, error)
 
-    def _fail(self, group: Group, error: Exception) -> None:
+    def _fail(self, group: WatchGroup, error: Exception) -> None:
         """Ends the watches of a group that cannot show an object. The other groups get it."""
         log.error("an object cannot be shown in a watch", exc_info=error)
         for subscriber in (*group.members, *group.newcomers):

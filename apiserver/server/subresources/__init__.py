@@ -22,7 +22,7 @@ from apiserver.server.upstreams import ServiceAddresses
 
 
 def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
-    """addresses: of Services."""
+    """Builds the handler table. `addresses` resolves Services."""
     return {
         **binding.HANDLERS,
         **component_statuses.HANDLERS,

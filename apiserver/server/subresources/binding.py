@@ -1,6 +1,6 @@
-"""Assigns a pod to a node, once: POST pods/NAME/binding, or POST bindings, where only the body names the pod.
+"""The binding subresource assigns a pod to a node, once: POST pods/NAME/binding, or POST bindings.
 
-Source of the rules: Kubernetes, pkg/registry/core/pod/storage (BindingREST) and pkg/apis/core/validation.
+Upstream: pkg/registry/core/pod/storage (BindingREST) and pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -8,17 +8,17 @@ from __future__ import annotations
 from apiserver.errors import bad_request, conflict, invalid
 from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time, missing, not_supported
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.http import Handlers, Request, Response, Target, read_object_of, write_options
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_object_of, write_options
 from apiserver.server.registry import Registry, Write, check_identity, check_namespace
 from apiserver.server.subresources.shared import created_response, set_true
 
 
-async def post_binding_by_name(registry: Registry, request: Request, target: Target) -> Response:
+async def post_binding_by_name(registry: Registry, request: Request, target: RequestTarget) -> Response:
     pods = registry.catalog.builtin("", "v1", "pods")
-    return await post_binding(registry, request, Target(pods, target.namespace, ""))
+    return await post_binding(registry, request, RequestTarget(pods, target.namespace, ""))
 
 
-async def post_binding(registry: Registry, request: Request, target: Target) -> Response:
+async def post_binding(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Assigns a pod to a node. target: the pod; without a name, the body names it. Raises Conflict, BadRequest, Invalid."""
     options = write_options(request, "CreateOptions")
     binding = await read_object_of(request, "core.v1.Binding", "", options.field_validation)

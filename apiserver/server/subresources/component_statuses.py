@@ -1,4 +1,4 @@
-"""ComponentStatus, for `kubectl get cs`: the scheduler, the controller manager and the store are always reported healthy.
+"""ComponentStatus, for `kubectl get cs`: always reports the scheduler, controller manager and store healthy.
 
 Deprecated since Kubernetes 1.19, and not stored. /readyz shows the real state.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import not_found
 from apiserver.objects.meta import Object
-from apiserver.server.http import LIST_FORMS, READ_FORMS, Handlers, Request, Responder, Response, Target
+from apiserver.server.http import LIST_FORMS, READ_FORMS, Handlers, Request, RequestTarget, Responder, Response
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Stored, encode_value
 
@@ -24,13 +24,13 @@ def _status(name: str) -> Stored:
     return Stored(name.encode(), encode_value(obj), 0)
 
 
-async def get_status(registry: Registry, request: Request, target: Target) -> Response:
+async def get_status(registry: Registry, request: Request, target: RequestTarget) -> Response:
     if target.name not in _COMPONENTS:
         raise not_found("", target.resource.plural, target.name)
     return Responder(registry, request, target.resource, READ_FORMS).object(_status(target.name))
 
 
-async def list_statuses(registry: Registry, request: Request, target: Target) -> Response:
+async def list_statuses(registry: Registry, request: Request, target: RequestTarget) -> Response:
     responder = Responder(registry, request, target.resource, LIST_FORMS)
     return responder.list([_status(name) for name in _COMPONENTS], {})
 

@@ -1,15 +1,15 @@
-"""POST pods/NAME/eviction: deletes a pod if its disruption budget allows it.
+"""The Eviction API (POST pods/NAME/eviction): deletes a pod if its PodDisruptionBudget (PDB) allows it.
 
-    finished, pending or being deleted     deleted, regardless of budgets
-    no budget                              deleted
-    more than one budget                   500
-    not ready                              deleted, if the budget has enough healthy pods or always allows it
-    otherwise                              deleted, and disruptionsAllowed of the budget goes down by one; 429 if it is 0
+    finished, pending or being deleted     deleted, regardless of PDBs
+    no PDB                                 deleted
+    more than one PDB                      500
+    not ready                              deleted, if the PDB has enough healthy pods or always allows it
+    otherwise                              deleted, and the PDB's disruptionsAllowed is decremented; 429 if it is 0
 
-An evicted pod gets the condition DisruptionTarget, which tells its owner why it was deleted. The budget lists it in disruptedPods
-until the disruption controller has seen the deletion.
+An evicted pod gets the condition DisruptionTarget, which tells its owner why it was deleted. The PDB lists it in
+disruptedPods until the disruption controller has seen the deletion.
 
-Source of the rules: Kubernetes, pkg/registry/core/pod/storage/eviction.go.
+Upstream: pkg/registry/core/pod/storage/eviction.go.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from apiserver.objects.meta import (
     label_selector_of,
     set_condition,
 )
-from apiserver.server.http import Handlers, Request, Response, Target, read_object_of, write_options
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_object_of, write_options
 from apiserver.server.registry import (
     DeleteOptions,
     Registry,
@@ -42,7 +42,7 @@ RETRY_AFTER_S = 10
 _REJECTED = "Cannot evict pod as it would violate the pod's disruption budget."
 
 
-async def post_eviction(registry: Registry, request: Request, target: Target) -> Response:
+async def post_eviction(registry: Registry, request: Request, target: RequestTarget) -> Response:
     options = write_options(request, "CreateOptions")
     old = ("v1beta1",)  # kubectl before 1.22
     eviction = await read_object_of(request, "policy.v1.Eviction", "policy", options.field_validation, also=old)
@@ -54,7 +54,7 @@ async def post_eviction(registry: Registry, request: Request, target: Target) ->
     return created_response(request)
 
 
-async def _evict(registry: Registry, target: Target, eviction: Object, write: WriteOptions) -> None:
+async def _evict(registry: Registry, target: RequestTarget, eviction: Object, write: WriteOptions) -> None:
     """Raises NotFound, Conflict, TooManyRequests, Forbidden, BadRequest."""
     if (eviction.get("metadata") or {}).get("name") != target.name:
         raise bad_request("name in URL does not match name in Eviction object")
@@ -62,7 +62,7 @@ async def _evict(registry: Registry, target: Target, eviction: Object, write: Wr
     for _ in range(EVICTION_RETRIES):
         stored = await registry.get(target.resource, target.namespace, target.name)
         pod = stored.obj
-        if not _needs_no_budget(pod):
+        if not _ignores_pdbs(pod):
             break
         guarded = options
         if (pod.get("status") or {}).get("phase") == "Pending" and not pod["metadata"].get("deletionTimestamp"):
@@ -76,19 +76,19 @@ async def _evict(registry: Registry, target: Target, eviction: Object, write: Wr
             last = error
     else:
         raise last
-    budget = await _find_budget(registry, pod)
-    if budget is None:
+    pdb = await _find_pdb(registry, pod)
+    if pdb is None:
         await _delete(registry, target, options)
         return
-    if _may_go_unhealthy(pod, budget):
+    if _may_go_unhealthy(pod, pdb):
         try:
             await _delete(registry, target, _at_version(options, pod))
             return
         except StatusError as error:
             if error.reason == "Conflict" and not options.resource_version:
-                raise _still_processing(budget["metadata"]["name"]) from None
+                raise _still_processing(pdb["metadata"]["name"]) from None
             raise
-    await _count_disruption(registry, target, budget["metadata"]["name"], write, dry_run=options.dry_run)
+    await _count_disruption(registry, target, pdb["metadata"]["name"], write, dry_run=options.dry_run)
     await _delete(registry, target, options)
 
 
@@ -101,7 +101,7 @@ def _delete_options(eviction: Object, write: WriteOptions) -> DeleteOptions:
     return options._replace(dry_run=options.dry_run or write.dry_run, user=write.user)
 
 
-def _needs_no_budget(pod: Object) -> bool:
+def _ignores_pdbs(pod: Object) -> bool:
     phase = (pod.get("status") or {}).get("phase")
     return phase in ("Succeeded", "Failed", "Pending") or bool(pod["metadata"].get("deletionTimestamp"))
 
@@ -112,7 +112,7 @@ def _at_version(options: DeleteOptions, pod: Object) -> DeleteOptions:
     return options._replace(resource_version=pod["metadata"]["resourceVersion"])
 
 
-async def _delete(registry: Registry, target: Target, options: DeleteOptions) -> None:
+async def _delete(registry: Registry, target: RequestTarget, options: DeleteOptions) -> None:
     if not options.dry_run:
         now = format_time(registry.clock.now_s())
 
@@ -130,10 +130,10 @@ async def _delete(registry: Registry, target: Target, options: DeleteOptions) ->
     await registry.delete(target.resource, target.namespace, target.name, options)
 
 
-# The budget -----------------------------------------------------------------------------------------------------------
+# PodDisruptionBudgets -------------------------------------------------------------------------------------------------
 
 
-async def _find_budget(registry: Registry, pod: Object) -> Object | None:
+async def _find_pdb(registry: Registry, pod: Object) -> Object | None:
     labels = pod["metadata"].get("labels") or {}
     budgets = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
     page = await registry.list(budgets, pod["metadata"]["namespace"])
@@ -144,46 +144,46 @@ async def _find_budget(registry: Registry, pod: Object) -> Object | None:
     return found[0] if found else None
 
 
-def _selects(budget: Object, labels: Object) -> bool:
-    selector = (budget.get("spec") or {}).get("selector")
+def _selects(pdb: Object, labels: Object) -> bool:
+    selector = (pdb.get("spec") or {}).get("selector")
     try:
         return selector is not None and label_selector_of(selector).matches(labels)
     except (StatusError, ValueError):
         return False  # a selector that cannot be read selects nothing
 
 
-def _may_go_unhealthy(pod: Object, budget: Object) -> bool:
+def _may_go_unhealthy(pod: Object, pdb: Object) -> bool:
     """Whether the pod may be evicted without being counted, because it is not ready."""
     if is_condition_true(pod, "Ready"):
         return False
-    if (budget.get("spec") or {}).get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
+    if (pdb.get("spec") or {}).get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
         return True
-    status = budget.get("status") or {}
+    status = pdb.get("status") or {}
     desired = status.get("desiredHealthy", 0)
     return bool(desired > 0 and status.get("currentHealthy", 0) >= desired)
 
 
 async def _count_disruption(
-    registry: Registry, target: Target, budget_name: str, write: WriteOptions, *, dry_run: bool
+    registry: Registry, target: RequestTarget, budget_name: str, write: WriteOptions, *, dry_run: bool
 ) -> None:
-    """Counts one disruption of the budget. Raises TooManyRequests, Forbidden."""
+    """Counts one disruption against the PDB. Raises TooManyRequests, Forbidden."""
     budgets = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
     now = format_time(registry.clock.now_s())
 
-    def count(budget: Object) -> None:
-        _check_budget(budget)
-        status = budget["status"]
+    def count(pdb: Object) -> None:
+        _check_pdb(pdb)
+        status = pdb["status"]
         status["disruptionsAllowed"] -= 1
         if not status["disruptionsAllowed"]:
-            _set_not_allowed(budget, now)
+            _set_not_allowed(pdb, now)
         status["disruptedPods"] = {**(status.get("disruptedPods") or {}), target.name: now}
 
     options = WriteOptions(dry_run=dry_run, user=write.user)
     await registry.update(Write(budgets, target.namespace, budget_name, edited(count), "status", options))
 
 
-def _check_budget(budget: Object) -> None:
-    metadata, status = budget["metadata"], budget.setdefault("status", {})
+def _check_pdb(pdb: Object) -> None:
+    metadata, status = pdb["metadata"], pdb.setdefault("status", {})
     name = metadata["name"]
     if status.get("observedGeneration", 0) < metadata.get("generation", 0):
         raise _still_processing(name)
@@ -194,15 +194,15 @@ def _check_budget(budget: Object) -> None:
         why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
         raise forbidden("policy", "poddisruptionbudget", name, why)
     if not allowed:
-        raise _too_many(_why_not(budget), 0)
+        raise _too_many(_why_not(pdb), 0)
 
 
-def _why_not(budget: Object) -> str:
-    """The text for a budget that allows no disruption."""
-    name, status = budget["metadata"]["name"], budget["status"]
+def _why_not(pdb: Object) -> str:
+    """The message for a PDB that allows no disruption."""
+    name, status = pdb["metadata"]["name"], pdb["status"]
     needs, has = status.get("desiredHealthy", 0), status.get("currentHealthy", 0)
     rejected = f"The disruption budget {name} does not allow evicting pods currently"
-    condition = find_condition(budget, "DisruptionAllowed") or {}
+    condition = find_condition(pdb, "DisruptionAllowed") or {}
     if condition.get("status") != "False":
         condition = {}
     reason, message = condition.get("reason", ""), condition.get("message", "")
@@ -224,8 +224,8 @@ def _still_processing(name: str) -> StatusError:
     return _too_many(f"The disruption budget {name} is still being processed by the server.", RETRY_AFTER_S)
 
 
-def _set_not_allowed(budget: Object, now: str) -> None:
-    status = budget["status"]
+def _set_not_allowed(pdb: Object, now: str) -> None:
+    status = pdb["status"]
     condition = {"type": "DisruptionAllowed", "status": "False", "reason": "InsufficientPods", "message": ""}
     set_condition(status, {**condition, "observedGeneration": status.get("observedGeneration", 0)}, now)
 

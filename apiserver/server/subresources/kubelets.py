@@ -1,10 +1,10 @@
-"""How the API server reaches the kubelet of a pod's node.
+"""The API server's kubelet client: finds and connects to the kubelet of a pod's node.
 
-    a machine          HTTPS at the address and port in the Node's status, with a client certificate
-    a simulated node   a unix socket, whose path is in an annotation of the Node
+    a real node        HTTPS at the address and port in the Node's status, with a client certificate
+    a simulated node   a Unix socket, whose path is in an annotation of the Node
 
-The name of the socket's file is fixed: otherwise anybody who may write nodes could make the API server connect to the socket of
-another program. Source of the texts: Kubernetes pkg/registry/core/pod (strategy.go, LogLocation).
+The socket's file name is fixed: otherwise anybody who may write Nodes could make the API server connect to the socket
+of another process. Source of the messages: pkg/registry/core/pod (strategy.go, LogLocation).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from kvcluster.process.user_files import read_file
 if TYPE_CHECKING:
     import aiohttp
 
-    from apiserver.server.http import ArrivingBody
+    from apiserver.server.http import ProxiedBody
 
 HOST = "http://kubelet"
 """Start of the URLs for a kubelet. The host name is never looked up."""
@@ -68,7 +68,7 @@ def socket_of(node: Object) -> str:
 class Kubelets:
     """Finds kubelets and connects to them.
 
-    config       how to reach those of machines
+    config       how to reach the kubelets of real nodes
     certificate  returns the client certificate, with its key, in PEM, if `config` names no file; b"" if there is none
     """
 
@@ -106,18 +106,18 @@ class Kubelets:
         """For URLs that begin with `kubelet.url`. Must be closed."""
         return open_session(kubelet, None if kubelet.socket else self.tls)
 
-    async def open_log(self, kubelet: Upstream, url: str, pod: str) -> ArrivingBody:
+    async def open_log(self, kubelet: Upstream, url: str, pod: str) -> ProxiedBody:
         """Reads a log from the kubelet. Raises the kubelet's error, and InternalError if the kubelet cannot be reached."""
-        import aiohttp  # here, because it takes 0.2 s to load
+        import aiohttp  # imported lazily, because it takes 0.2 s to load
         from yarl import URL
 
-        from apiserver.server.http import ArrivingBody
+        from apiserver.server.http import ProxiedBody
 
         session = self.open_session(kubelet)
         try:
             response = await session.get(URL(url, encoded=True), allow_redirects=False)
             if response.status == 200:
-                return ArrivingBody(session, response)
+                return ProxiedBody(session, response)
             text = (await response.content.read(MAX_REJECTION_BYTES)).decode("utf-8", "replace")
             raise build_rejection(response.status, text, pod, "pods/log")
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
@@ -128,7 +128,7 @@ class Kubelets:
             raise
 
     async def upgrade(self, kubelet: Upstream, target: str, headers: Iterable[tuple[str, str]]) -> Upgrade:
-        """Asks the kubelet for a stream. Raises ConnectionError, and ValueError if it does not answer in HTTP."""
+        """Asks the kubelet for a stream. Raises ConnectionError, and ValueError if it does not respond in HTTP."""
         return await upgrade(kubelet, None if kubelet.socket else self.tls, "GET", target, headers)
 
 

@@ -1,4 +1,4 @@
-"""metrics.k8s.io: the CPU and memory that pods and nodes use, as their kubelets report it.
+"""The resource metrics API (metrics.k8s.io): CPU and memory usage of pods and nodes, from their kubelets.
 
 Kubelets that do not respond in time are left out. The usage of a node is the sum of its pods' usage.
 Source of the format: k8s.io/metrics, pkg/apis/metrics.
@@ -18,9 +18,9 @@ from apiserver.server.http import (
     READ_FORMS,
     Handlers,
     Request,
+    RequestTarget,
     Responder,
     Response,
-    Target,
     parse_selection,
 )
 from apiserver.server.registry import Registry
@@ -28,11 +28,11 @@ from apiserver.server.storage import Stored, encode_value
 from apiserver.server.subresources.kubelets import Kubelets
 from apiserver.server.upstreams import Upstream
 
-ANSWER_S = 5.0
+TIMEOUT_S = 5.0
 WINDOW = "1s"
 
 
-async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: Target) -> Response:
+async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     for stored in await _build(kubelets, registry, target):
         metadata = stored.obj["metadata"]
         if metadata["name"] == target.name and metadata.get("namespace", "") == target.namespace:
@@ -40,13 +40,13 @@ async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, 
     raise not_found(target.resource.group, target.resource.plural, target.name)
 
 
-async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: Target) -> Response:
+async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     accepts = parse_selection(target.resource, target.namespace, "", request.query).accepts
     found = [stored for stored in await _build(kubelets, registry, target) if accepts is None or accepts(stored)]
     return Responder(registry, request, target.resource, LIST_FORMS).list(found, {})
 
 
-async def _build(kubelets: Kubelets, registry: Registry, target: Target) -> list[Stored]:
+async def _build(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:
     """The metrics of all nodes, or of all running pods."""
     usage = await _read_kubelets(kubelets, registry)
     pods = [pod for pod in await registry.list_known("pods") if _key(pod) in usage]
@@ -69,7 +69,7 @@ async def _build(kubelets: Kubelets, registry: Registry, target: Target) -> list
     return [_store(target, about, {**facts, **figures}) for about, figures in built]
 
 
-def _store(target: Target, about: Object, figures: Object) -> Stored:
+def _store(target: RequestTarget, about: Object, figures: Object) -> Stored:
     resource, metadata = target.resource, about["metadata"]
     kept = {field: metadata[field] for field in ("name", "namespace", "labels") if field in metadata}
     named = {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": kept}
@@ -98,11 +98,11 @@ async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
 
 
 async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream) -> PodUsage:
-    import aiohttp  # here, because it takes 0.2 s to load
+    import aiohttp  # imported lazily, because it takes 0.2 s to load
 
     try:
         async with (
-            asyncio.timeout(ANSWER_S),
+            asyncio.timeout(TIMEOUT_S),
             kubelets.open_session(kubelet) as session,
             session.get(f"{kubelet.url}/stats/summary") as response,
         ):

@@ -1,9 +1,9 @@
-"""GET pods/NAME/log: checks the request, reads the log from the kubelet of the pod's node, and passes it on as it arrives.
+"""The log subresource (GET pods/NAME/log): validates the request, and streams the log from the pod's kubelet.
 
     options (422) ─► container: the only one, or the one named (400) ─► node: none yet = an empty log ─► its kubelet ─► text/plain
 
-The text of a kubelet's error is passed on, as kube-apiserver does. Each log has a connection of its own.
-Source of the texts: Kubernetes pkg/apis/core/validation.
+The message of a kubelet's error is passed on, as kube-apiserver does. Each log has a connection of its own.
+Source of the messages: Kubernetes pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from urllib.parse import quote, urlencode
 from apiserver.errors import Cause, StatusError, bad_request, invalid
 from apiserver.objects.meta import forbidden, parse_time
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.http import Handlers, Request, Response, Target, parse_number
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, parse_number
 from apiserver.server.registry import Registry
 from apiserver.server.subresources.kubelets import Kubelets, choose_container
 
@@ -23,7 +23,7 @@ _PASSED_ON = ("follow", "previous", "timestamps", "sinceSeconds", "sinceTime", "
 _TEXT = {"Content-Type": "text/plain", "X-Content-Type-Options": "nosniff"}
 
 
-async def get_log(kubelets: Kubelets, registry: Registry, request: Request, target: Target) -> Response:
+async def get_log(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     query = dict(request.query)
     _check_options(query)
     stored = await registry.get(target.resource, target.namespace, target.name)
@@ -50,7 +50,7 @@ async def get_log(kubelets: Kubelets, registry: Registry, request: Request, targ
 
 
 def _check_options(query: dict[str, str]) -> None:
-    """Raises BadRequest for text that is not a number, Invalid for numbers that are out of range."""
+    """Raises BadRequest for a value that is not a number, Invalid for numbers that are out of range."""
     numbers = {
         field: parse_number(query, field) for field in ("sinceSeconds", "tailLines", "limitBytes") if query.get(field)
     }

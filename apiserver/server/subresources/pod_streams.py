@@ -3,7 +3,7 @@
     may the user create it? (403) ─► container (400) ─► node (400) ─► kubelet: 101, or its rejection ─► bytes in both directions
 
 The API server only passes bytes on: client and kubelet agree on a protocol by headers (apiserver/nodes/streaming). Source of the
-texts: Kubernetes pkg/registry/core/pod (strategy.go, StreamLocation).
+messages: Kubernetes pkg/registry/core/pod (strategy.go, StreamLocation).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 from apiserver.errors import bad_request, internal_error
 from apiserver.objects.meta import Object
 from apiserver.server.auth import is_superuser
-from apiserver.server.http import Handlers, Request, Response, Target, Tunnel, authorize, parse_bool
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, Tunnel, authorize, parse_bool
 from apiserver.server.registry import Registry
 from apiserver.server.subresources.kubelets import (
     CONNECT_S,
@@ -33,9 +33,9 @@ _PASSED_ON = (
 )  # fmt: skip
 
 
-async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, target: Target) -> Response:
+async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     if not is_superuser(request.user):
-        authorize(request, "create")  # a GET is authorized as "get", but who may only read pods must not run commands
+        authorize(request, "create")  # a GET is authorized as "get", but read-only users must not exec
     pod = (await registry.get(target.resource, target.namespace, target.name)).obj
     await admit_connection(registry, request, target, _describe(request, target))
     path = f"{quote(target.namespace)}/{quote(target.name)}"
@@ -68,7 +68,7 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
     return Response(101, dict(response.headers.items()), tunnel=Tunnel(*response.streams, waits=True))
 
 
-def _describe(request: Request, target: Target) -> Object:
+def _describe(request: Request, target: RequestTarget) -> Object:
     """The fields of a PodExecOptions, PodAttachOptions or PodPortForwardOptions."""
     options: Object = {name: True for name in _FLAGS if parse_bool(request.query, name)}
     if request.query.get("container"):

@@ -1,11 +1,11 @@
-"""The subresource proxy: passes HTTP requests on to pods, Services and the kubelets of nodes.
+"""The proxy subresource: forwards HTTP requests to pods, Services and the kubelets of nodes.
 
     /api/v1/namespaces/NS/pods/[https:]NAME[:PORT]/proxy/PATH
     /api/v1/namespaces/NS/services/[https:]NAME[:PORT]/proxy/PATH      PORT: a number or a name of the Service's
     /api/v1/nodes/NAME/proxy/PATH                                      the kubelet's own API
 
-Web pages work too: links that begin with "/" are changed to lead through the proxy.
-Source of the rules and texts: Kubernetes pkg/registry/core (pod, service, node), apimachinery pkg/util/proxy.
+In HTML responses, links that begin with "/" are rewritten to go through the proxy.
+Upstream: pkg/registry/core (pod, service, node), apimachinery pkg/util/proxy.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from apiserver.server.http import (
     OTHER_VERB,
     Handlers,
     Request,
+    RequestTarget,
     Response,
-    Target,
     allow_page,
     authorize,
     key_of,
@@ -42,9 +42,9 @@ _LINK = re.compile(
 
 
 def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
-    """addresses: of Services."""
+    """Builds the proxy handlers. `addresses` resolves Services."""
 
-    async def proxy(registry: Registry, request: Request, target: Target) -> Response:
+    async def proxy(registry: Registry, request: Request, target: RequestTarget) -> Response:
         if request.method not in METHODS:
             raise method_not_allowed()
         found = _REST.search(request.url)
@@ -70,20 +70,20 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
             request.headers = without_origin(request.headers)
         upstream = await _find_upstream(kubelets, registry, request, target, addresses)
         tls = kubelets.tls if target.resource.plural == "nodes" and not upstream.socket else tls_context(verifies=False)
-        from apiserver.server.http import forward  # here, because aiohttp takes 0.2 s to load
+        from apiserver.server.http import forward  # imported lazily, because aiohttp takes 0.2 s to load
 
         added = [("x-forwarded-uri", prefix + rest), ("x-forwarded-proto", "http"), ("accept-encoding", "identity")]
         if "host" in request.headers:
             added.append(("x-forwarded-host", request.headers["host"]))
-        answer = await forward(request, upstream, (rest or "/") + query, added, tls)
-        answer.headers.update(allowed)
-        return _rewrite_links(answer, prefix, upstream)
+        response = await forward(request, upstream, (rest or "/") + query, added, tls)
+        response.headers.update(allowed)
+        return _rewrite_links(response, prefix, upstream)
 
     return {"proxy": dict.fromkeys(("get", "create", "update", "patch", "delete", OTHER_VERB), proxy)}
 
 
 async def _find_upstream(
-    kubelets: Kubelets, registry: Registry, request: Request, target: Target, addresses: ServiceAddresses
+    kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget, addresses: ServiceAddresses
 ) -> Upstream:
     scheme, name, port = _split(target)
     if target.resource.plural == "services":
@@ -97,7 +97,7 @@ async def _find_upstream(
     return await _find_pod(registry, pod, scheme or "http", port)
 
 
-def _split(target: Target) -> tuple[str, str, str]:
+def _split(target: RequestTarget) -> tuple[str, str, str]:
     """(scheme, name, port) of "name", "name:port" or "scheme:name:port"; "" for a missing part."""
     parts = target.name.split(":")
     if len(parts) == 3 and parts[0] in ("", "http", "https") and parts[1]:
@@ -122,7 +122,7 @@ async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> 
 
 
 def _is_public(address: str) -> bool:
-    """Whether a pod may have this address: a status must not lead to programs of the API server's machine."""
+    """Whether a pod may have this IP. Against SSRF: a pod status must not point to processes on the API server's host."""
     try:
         parsed = ipaddress.ip_address(address)
     except ValueError:
@@ -131,22 +131,22 @@ def _is_public(address: str) -> bool:
     return not (parsed.is_loopback or parsed.is_link_local or parsed.is_multicast or parsed.is_unspecified)
 
 
-def _rewrite_links(answer: Response, prefix: str, upstream: Upstream) -> Response:
-    """Changes redirections and links in a response so that they lead through the proxy."""
-    headers = answer.headers
+def _rewrite_links(response: Response, prefix: str, upstream: Upstream) -> Response:
+    """Rewrites redirects and links in a response so that they go through the proxy."""
+    headers = response.headers
     if "Location" in headers:
         try:
             parts = urlsplit(headers["Location"])
         except ValueError:  # not a URL, which is for the client to find out
-            return answer
+            return response
         if f"{parts.scheme}://{parts.netloc}" in (upstream.url, "://") and parts.path.startswith("/"):
             query = f"?{parts.query}" if parts.query else ""
             headers["Location"] = f"{prefix}{parts.path}{query}"
-    if not headers.get("Content-Type", "").startswith("text/html") or not answer.body:
-        return answer
+    if not headers.get("Content-Type", "").startswith("text/html") or not response.body:
+        return response
     begin = prefix.encode()
 
     def lead(link: re.Match[bytes]) -> bytes:
         return link[0] if link[2].startswith(begin) else link[1] + begin + link[2]
 
-    return answer._replace(body=_LINK.sub(lead, answer.body))
+    return response._replace(body=_LINK.sub(lead, response.body))

@@ -1,4 +1,4 @@
-"""Reviews: a client posts a question about users or access, and gets the object back with the answer in its status.
+"""Authentication and authorization reviews: a client posts a review, and gets it back with the result in status.
 
 Nothing is stored.
 
@@ -8,7 +8,7 @@ Nothing is stored.
     SubjectAccessReview          may this user do this? (LocalSubjectAccessReview: in this namespace)
     SelfSubjectRulesReview       what may I do?
 
-Texts: Kubernetes 1.36, validation and storage of authentication.k8s.io and authorization.k8s.io.
+Messages: Kubernetes 1.36, validation and storage of authentication.k8s.io and authorization.k8s.io.
 """
 
 from __future__ import annotations
@@ -20,19 +20,28 @@ from apiserver.errors import Cause, bad_request, invalid
 from apiserver.objects.meta import Object, child, format_time
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import AuthorizationRequest, User
-from apiserver.server.http import Handlers, Request, Responder, Response, Target, read_object, selected, write_options
+from apiserver.server.http import (
+    Handlers,
+    Request,
+    RequestTarget,
+    Responder,
+    Response,
+    read_object,
+    selected,
+    write_options,
+)
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Stored, encode_value
 
 _ATTRIBUTES, _PATHS = "resourceAttributes", "nonResourceAttributes"
 
 
-async def _read(request: Request, target: Target) -> Object:
+async def _read(request: Request, target: RequestTarget) -> Object:
     options = write_options(request, "CreateOptions")
     return await read_object(request, target.resource, options.field_validation)
 
 
-def _answer(registry: Registry, request: Request, target: Target, obj: Object) -> Response:
+def _respond(registry: Registry, request: Request, target: RequestTarget, obj: Object) -> Response:
     stored = Stored(b"", encode_value(obj), 0)
     return Responder(registry, request, target.resource).object(stored, 201)
 
@@ -40,7 +49,7 @@ def _answer(registry: Registry, request: Request, target: Target, obj: Object) -
 # Users ----------------------------------------------------------------------------------------------------------------
 
 
-async def review_self(registry: Registry, request: Request, target: Target) -> Response:
+async def review_self(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """SelfSubjectReview: `kubectl auth whoami`."""
     await _read(request, target)
     obj: Object = {
@@ -49,10 +58,10 @@ async def review_self(registry: Registry, request: Request, target: Target) -> R
         "metadata": {"creationTimestamp": format_time(registry.clock.now_s())},
         "status": {"userInfo": request.user.to_info()},
     }
-    return _answer(registry, request, target, obj)
+    return _respond(registry, request, target, obj)
 
 
-async def review_token(registry: Registry, request: Request, target: Target) -> Response:
+async def review_token(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """TokenReview."""
     review = await _read(request, target)
     spec = review.get("spec") or {}
@@ -68,7 +77,7 @@ async def review_token(registry: Registry, request: Request, target: Target) -> 
         status["user"] = {}
         if result.error:
             status["error"] = result.error
-    return _answer(registry, request, target, {**review, "status": status})
+    return _respond(registry, request, target, {**review, "status": status})
 
 
 # Access ---------------------------------------------------------------------------------------------------------------
@@ -126,7 +135,7 @@ def _subject(spec: Object) -> User:
 async def _review(
     registry: Registry,
     request: Request,
-    target: Target,
+    target: RequestTarget,
     check: Callable[[Object], list[Cause]],
     who: Callable[[Object], User],
 ) -> Response:
@@ -137,22 +146,22 @@ async def _review(
         raise invalid(target.resource.group, "", "", causes)  # without a kind, as in kube-apiserver
     decision = request.gate.authorizer.decide(_authorization_request(who(spec), spec))
     status = {"allowed": decision.allowed, **({"reason": decision.reason} if decision.reason else {})}
-    return _answer(registry, request, target, {**obj, "status": status})
+    return _respond(registry, request, target, {**obj, "status": status})
 
 
-async def review_self_access(registry: Registry, request: Request, target: Target) -> Response:
+async def review_self_access(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """SelfSubjectAccessReview: `kubectl auth can-i`."""
     return await _review(registry, request, target, _check_attributes, lambda spec: request.user)
 
 
-async def review_access(registry: Registry, request: Request, target: Target) -> Response:
+async def review_access(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """SubjectAccessReview."""
     return await _review(
         registry, request, target, lambda spec: _check_attributes(spec) + _check_subject(spec), _subject
     )
 
 
-async def review_local_access(registry: Registry, request: Request, target: Target) -> Response:
+async def review_local_access(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """LocalSubjectAccessReview: for clients who may only ask about one namespace."""
 
     def check(spec: Object) -> list[Cause]:
@@ -170,7 +179,7 @@ async def review_local_access(registry: Registry, request: Request, target: Targ
     return await _review(registry, request, target, check, _subject)
 
 
-async def review_rules(registry: Registry, request: Request, target: Target) -> Response:
+async def review_rules(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """SelfSubjectRulesReview: `kubectl auth can-i --list`."""
     review = await _read(request, target)
     namespace = (review.get("spec") or {}).get("namespace") or ""
@@ -187,7 +196,7 @@ async def review_rules(registry: Registry, request: Request, target: Target) -> 
     if found.error:
         status["evaluationError"] = found.error
     obj = {"kind": target.resource.kind, "apiVersion": target.resource.api_version, "metadata": {}, "spec": {}}
-    return _answer(registry, request, target, {**obj, "status": status})
+    return _respond(registry, request, target, {**obj, "status": status})
 
 
 def _part(rule: dict[str, list[str]], fields: tuple[str, ...]) -> dict[str, Any]:

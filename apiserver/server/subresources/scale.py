@@ -16,7 +16,7 @@ from apiserver.objects.meta import (
     Object,
     Owned,
     Shape,
-    Writer,
+    WriteContext,
     apply_configuration,
     decode_known,
     deep_copy,
@@ -33,8 +33,8 @@ from apiserver.objects.meta import (
 from apiserver.server.http import (
     Handlers,
     Request,
+    RequestTarget,
     Response,
-    Target,
     object_response,
     parse_bool,
     patch_options,
@@ -51,11 +51,11 @@ _SCHEMA = "autoscaling.v1.Scale"
 _IN_SCALE: FieldNode = {"f:spec": {"f:replicas": {}}}
 _STATUS: FieldNode = {"f:status": {}}
 
-Edit = Callable[[Object, Writer], tuple[Object, list[Object] | None]]
+Edit = Callable[[Object, WriteContext], tuple[Object, list[Object] | None]]
 """(the Scale, the writer) → (the Scale as it should be, its managedFields; None: the caller tracks them)."""
 
 
-async def get_scale(registry: Registry, request: Request, target: Target) -> Response:
+async def get_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
     stored = await registry.get(target.resource, target.namespace, target.name)
     replicas = target.resource.scale.spec_replicas if target.resource.scale is not None else ""
     if target.resource.is_custom and find_field(stored.obj, replicas) is None:
@@ -63,7 +63,7 @@ async def get_scale(registry: Registry, request: Request, target: Target) -> Res
     return object_response(request, scale_of(target.resource, stored.obj))
 
 
-async def put_scale(registry: Registry, request: Request, target: Target) -> Response:
+async def put_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
     options = write_options(request, "UpdateOptions")
     sent = await read_object_of(request, _SCHEMA, "autoscaling", options.field_validation)
     sent.setdefault("metadata", {})
@@ -74,7 +74,7 @@ async def put_scale(registry: Registry, request: Request, target: Target) -> Res
     return object_response(request, scale)
 
 
-async def patch_scale(registry: Registry, request: Request, target: Target) -> Response:
+async def patch_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
     kind = patch_type(request.headers.get("content-type", ""))
     options = patch_options(request, kind)
     schema = find_type(_SCHEMA)
@@ -85,7 +85,7 @@ async def patch_scale(registry: Registry, request: Request, target: Target) -> R
     else:
         a_patch = await read_patch(kind, request.body, schema)
 
-        def edit(live: Object, writer: Writer) -> tuple[Object, list[Object] | None]:
+        def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
             scale: Object = a_patch.apply(live)
             if not isinstance(scale, dict) or not isinstance(scale.get("metadata"), dict):
                 raise bad_request("the patch does not leave an object with metadata")
@@ -102,7 +102,7 @@ async def patch_scale(registry: Registry, request: Request, target: Target) -> R
 
 
 async def _write_scale(
-    registry: Registry, target: Target, edit: Edit, options: WriteOptions, *, is_replaced: bool = False
+    registry: Registry, target: RequestTarget, edit: Edit, options: WriteOptions, *, is_replaced: bool = False
 ) -> Object:
     """Returns the new Scale. is_replaced: see Write. Raises Conflict, Invalid and what `edit` raises."""
     resource = target.resource
@@ -111,7 +111,7 @@ async def _write_scale(
     shape = _shape()
 
     def change(obj: Object) -> None:
-        writer = Writer(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()), _STATUS)
+        writer = WriteContext(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()), _STATUS)
         parents = decode_known(obj["metadata"].get("managedFields"))
         entries = encode_managed(_as_scales(parents, path))
         live = scale_of(resource, obj)
@@ -143,7 +143,7 @@ async def _write_scale(
 def _apply_to_scale(config: Object, *, force: bool) -> Edit:
     """The edit of a server-side apply."""
 
-    def edit(live: Object, writer: Writer) -> tuple[Object, list[Object] | None]:
+    def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
         scale, entries = apply_configuration(_shape(), live, config, writer, force=force)
         scale = deep_copy(scale)
         decode_object(scale, find_type(_SCHEMA), "v1", "Scale", field_validation="Ignore")
@@ -157,7 +157,7 @@ def _shape() -> Shape:
 
 
 def _as_scales(parents: Managed, path: tuple[str, ...]) -> Managed:
-    """The entries of those who own the replicas, as entries of a Scale."""
+    """The managedFields entries that own the replicas, converted to entries of a Scale."""
     return {
         manager._replace(api_version=SCALE_VERSION if manager.api_version else ""): Owned(
             _IN_SCALE, owned.time, SCALE_VERSION

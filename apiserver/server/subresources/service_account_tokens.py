@@ -1,6 +1,6 @@
-"""POST serviceaccounts/NAME/token: issues a token for a service account.
+"""The TokenRequest API (POST serviceaccounts/NAME/token): issues a service account token.
 
-Texts and order of the checks: Kubernetes 1.36, registry/core/serviceaccount/storage.
+Messages and order of the checks: Kubernetes 1.36, registry/core/serviceaccount/storage.
 """
 
 from __future__ import annotations
@@ -11,14 +11,22 @@ from apiserver.errors import StatusError, bad_request, conflict, invalid, no_suc
 from apiserver.objects.meta import Object, format_time, split_api_version
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS
-from apiserver.server.http import Handlers, Request, Response, Target, object_response, read_object_of, write_options
+from apiserver.server.http import (
+    Handlers,
+    Request,
+    RequestTarget,
+    Response,
+    object_response,
+    read_object_of,
+    write_options,
+)
 from apiserver.server.registry import Registry
 
 _GROUP = "authentication.k8s.io"
 _BINDABLE = {"Pod": "pods", "Secret": "secrets", "Node": "nodes"}
 
 
-async def post_token(registry: Registry, request: Request, target: Target) -> Response:
+async def post_token(registry: Registry, request: Request, target: RequestTarget) -> Response:
     accounts = request.gate.accounts
     if not accounts.keys.can_sign:
         raise no_such_resource()
@@ -60,17 +68,17 @@ async def post_token(registry: Registry, request: Request, target: Target) -> Re
         "uid": str(uuid4()),
         "creationTimestamp": format_time(registry.clock.now_s()),
     }
-    answered = {
+    result = {
         "kind": "TokenRequest",
         "apiVersion": f"{_GROUP}/v1",
         "metadata": metadata,
         "spec": {"audiences": audiences, "expirationSeconds": seconds, "boundObjectRef": reference},
         "status": {"token": token, "expirationTimestamp": format_time(expires_s)},
     }
-    return object_response(request, answered, 201)
+    return object_response(request, result, 201)
 
 
-def _check_address(token_request: Object, target: Target) -> None:
+def _check_address(token_request: Object, target: RequestTarget) -> None:
     metadata = token_request.get("metadata") or {}
     for field, expected in (("name", target.name), ("namespace", target.namespace)):
         sent = metadata.get(field)
@@ -90,7 +98,7 @@ def _check_seconds(seconds: int) -> None:
 
 
 async def _find_bound(
-    registry: Registry, target: Target, reference: Object
+    registry: Registry, target: RequestTarget, reference: Object
 ) -> tuple[tuple[str, Object] | None, Object | None]:
     """The object that the token is bound to, as (kind, object), and the node of a pod. Raises NotFound, BadRequest, Conflict."""
     api_version, kind, name = (reference.get(field) or "" for field in ("apiVersion", "kind", "name"))

@@ -1,14 +1,14 @@
-"""What several subresources have in common."""
+"""Helpers shared by several subresources: success responses, pod conditions, and admission of CONNECT requests."""
 
 from __future__ import annotations
 
 from apiserver.objects.meta import Object, set_condition
-from apiserver.server.http import Request, Response, Target, object_response
+from apiserver.server.http import Request, RequestTarget, Response, object_response
 from apiserver.server.registry import Registry, WriteOptions
 
 
 def created_response(request: Request) -> Response:
-    """The Status that answers a binding or an eviction."""
+    """The Status response to a binding or an eviction."""
     status = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201}
     return object_response(request, status, 201)
 
@@ -24,10 +24,10 @@ def set_true(pod: Object, kind: str, now: str, *, reason: str = "", message: str
     set_condition(status, condition, now)
 
 
-async def admit_connection(registry: Registry, request: Request, target: Target, fields: Object) -> None:
-    """Admission control of commands in pods, forwarded ports, and requests through the proxy (operation CONNECT).
+async def admit_connection(registry: Registry, request: Request, target: RequestTarget, fields: Object) -> None:
+    """Runs admission for exec, attach, port-forward and proxy requests (operation CONNECT).
 
-    fields: the fields of the request's options object, such as PodExecOptions. Raises the StatusError of a plugin that rejects.
+    fields: the fields of the request's options object, such as PodExecOptions. Raises the StatusError of a plugin that denies it.
     """
     resource, subresource = target.resource, target.subresource
     part = resource.find_subresource(subresource)

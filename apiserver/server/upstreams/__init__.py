@@ -1,4 +1,4 @@
-"""Connections to the servers that the API server itself calls: webhooks, aggregated API servers, and programs in pods.
+"""Outbound connections of the API server: to webhooks, aggregated API servers, and servers in pods.
 
 services     finds the address of a server behind a Service
 connecting   connects to it, if necessary through the kubelet of its node

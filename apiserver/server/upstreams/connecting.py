@@ -1,9 +1,9 @@
-"""Connects to an Upstream, directly or through a kubelet.
+"""Dials an Upstream, directly or through a kubelet tunnel.
 
 The address of a pod on a real node is in a network that only its kubelet can reach. So the kubelet makes the connection, and
-passes the bytes on over its unix socket. TLS begins after that, between the API server and the pod.
+passes the bytes on over its Unix socket. TLS begins after that, between the API server and the pod.
 
-Errors have the texts of Go's net and tls packages, which users search for.
+Errors have the messages of Go's net and tls packages, which users search for.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ P = TypeVar("P", bound=asyncio.BaseProtocol)
 CONNECT_S = 5.0
 MAX_HEAD_BYTES = 64 * 1024
 MAX_REJECTION_BYTES = 1024 * 1024
-"""How much is read of the body of an answer that rejects another protocol."""
+"""How much of the body is read from a response that rejects an upgrade."""
 _EXPIRED, _WRONG_NAME = (9, 10), 62  # X509_V_ERR_… of OpenSSL
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 
@@ -42,7 +42,7 @@ _REQUEST = "GET /portForward/{pod}?port={port} HTTP/1.1\r\nHost: kubelet\r\nConn
 
 @lru_cache(maxsize=64)
 def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: bytes = b"") -> ssl.SSLContext:
-    """The TLS settings for an Upstream. ca_bundle: PEM in base64, as in the field caBundle; "": the CAs of this machine.
+    """The TLS settings for an Upstream. ca_bundle: PEM in base64, as in the field caBundle; "": the system CAs.
 
     certificate: the client certificate, with its key, in PEM. Raises ValueError for a bundle without a certificate.
     """
@@ -85,7 +85,7 @@ def open_session(
 
     keeps_connections: keeps idle connections for some seconds. Requests raise aiohttp.ClientError, and have no time limit.
     """
-    from apiserver.server.upstreams.sessions import new_session  # here, because aiohttp takes 0.2 s to load
+    from apiserver.server.upstreams.sessions import new_session  # imported lazily, because aiohttp takes 0.2 s to load
 
     return new_session(partial(connect, upstream, tls), keeps_connections=keeps_connections)
 
@@ -134,7 +134,7 @@ def _explain_tls(error: ssl.SSLError, server_name: str) -> str:
 
 
 class Upgrade(NamedTuple):
-    """A server's answer to a request for another protocol: with status 101 a connection, else a body."""
+    """A server's response to an upgrade request: a connection with status 101, otherwise a body."""
 
     status: int
     headers: HTTPMessage
@@ -145,17 +145,17 @@ class Upgrade(NamedTuple):
 async def upgrade(
     upstream: Upstream, tls: ssl.SSLContext | None, method: str, target: str, headers: Iterable[tuple[str, str]]
 ) -> Upgrade:
-    """Sends a request for another protocol on a connection of its own. Raises ConnectionError, and what `ask_upgrade` raises."""
+    """Sends an upgrade request on a connection of its own. Raises ConnectionError, and what `ask_upgrade` raises."""
     reader = asyncio.StreamReader(MAX_HEAD_BYTES)
     transport, protocol = await connect(upstream, tls, lambda: asyncio.StreamReaderProtocol(reader))
     writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
     status = 0
     try:
-        status, answered = await ask_upgrade(reader, writer, method, target, headers)
+        status, response_headers = await ask_upgrade(reader, writer, method, target, headers)
         if status == 101:
-            return Upgrade(status, answered, streams=(reader, writer))
-        body = await reader.read(min(int(answered.get("Content-Length") or 0), MAX_REJECTION_BYTES))
-        return Upgrade(status, answered, body)
+            return Upgrade(status, response_headers, streams=(reader, writer))
+        body = await reader.read(min(int(response_headers.get("Content-Length") or 0), MAX_REJECTION_BYTES))
+        return Upgrade(status, response_headers, body)
     finally:
         if status != 101:
             writer.close()
@@ -168,11 +168,13 @@ async def ask_upgrade(
     target: str,
     headers: Iterable[tuple[str, str]],
 ) -> tuple[int, HTTPMessage]:
-    """Sends a request on a new connection. Returns the status and the headers of the answer, whose body follows.
+    """Sends a request on a new connection. Returns the status and the headers of the response, whose body follows.
 
-    Raises ValueError if the server does not answer in HTTP, and for a header with several lines.
+    Raises ValueError if the server does not respond in HTTP, and for a header with several lines.
     """
-    from http.client import parse_headers  # here, because few servers call others, and it loads the package email
+    from http.client import (
+        parse_headers,
+    )  # imported lazily, because few servers call others, and it loads the package email
 
     lines = [f"{name}: {value}" for name, value in headers]
     if any("\r" in line or "\n" in line for line in lines):  # such as the name of a user, from a certificate
@@ -184,5 +186,5 @@ async def ask_upgrade(
         raise ValueError("the server has hung up") from None
     protocol, _, status = first.partition(b" ")
     if not protocol.startswith(b"HTTP/") or not status[:3].isdigit():
-        raise ValueError("the server does not answer in HTTP")
+        raise ValueError("the server does not respond in HTTP")
     return int(status[:3]), parse_headers(BytesIO(rest))

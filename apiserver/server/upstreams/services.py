@@ -1,9 +1,9 @@
-"""Finds the address of a server behind a Service, which a webhook's configuration or an APIService names.
+"""The service resolver: finds an endpoint of the Service that a webhook configuration or an APIService names.
 
     the address that a test has set ─► else a ready endpoint ─┬─ a pod: through the kubelet of its node
-                                                              └─ another program: directly
+                                                              └─ another server: directly
 
-Source of the texts: Kubernetes apiserver/pkg/util/proxy.
+Source of the messages: Kubernetes apiserver/pkg/util/proxy.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from apiserver.objects.placement import is_endpoint_ready
 SERVICE_LABEL = "kubernetes.io/service-name"
 
 
-class Objects(Protocol):
-    """Finds objects; see `admission.chain.Objects`."""
+class ServiceLister(Protocol):
+    """Finds objects; see `admission.chain.ObjectLister`."""
 
     async def find_known(self, resource_name: str, namespace: str, name: str) -> Object | None: ...
 
@@ -32,7 +32,7 @@ class Upstream(NamedTuple):
     """A server that the API server calls.
 
     url: scheme, host and port, without a path. server_name: the name that its certificate must have; "": the host of `url`.
-    socket: the unix socket of the kubelet through which to connect; "": connect directly. pod: "NAMESPACE/NAME", the pod that the
+    socket: the Unix socket of the kubelet through which to connect; "": connect directly. pod: "NAMESPACE/NAME", the pod that the
     kubelet should connect to; "": the kubelet is the server.
     """
 
@@ -45,7 +45,7 @@ class Upstream(NamedTuple):
 class ServiceAddresses:
     """Finds servers behind Services. socket_of: returns the path of a kubelet's socket, given its Node; "" if there is none."""
 
-    def __init__(self, objects: Objects, socket_of: Callable[[Object], str]) -> None:
+    def __init__(self, objects: ServiceLister, socket_of: Callable[[Object], str]) -> None:
         self._objects = objects
         self._socket_of = socket_of
         self._named: dict[str, str] = {}
@@ -82,7 +82,7 @@ class ServiceAddresses:
         port: a port's number or name in the Service; "": the port without a name. Raises NotFound, ServiceUnavailable.
 
         only_inside: ignores the type ExternalName, and endpoints with a host name. For requests of users, who must not reach
-        every host that this machine can.
+        every host that the API server can.
         """
         named = self.find_named(namespace, name)
         if named is not None:

@@ -1,4 +1,4 @@
-"""aiohttp sessions that get their connections from a function."""
+"""aiohttp client sessions with a custom dial function."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from pathlib import Path
 APISERVER = Path(__file__).parents[3] / "apiserver"
 CLIENTS = ["client", "cli", "cluster", "controllers", "nodes", "pytest_plugin.py", "scheduler"]
 
-PROGRAM = """
+SCRIPT = """
 import asyncio, json, urllib.request
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
@@ -37,9 +37,9 @@ def test_the_server_stores_and_returns_an_object_without_the_code_of_its_clients
     for name in CLIENTS:
         path = tmp_path / "apiserver" / name
         path.unlink() if path.is_file() else shutil.rmtree(path)
-    (tmp_path / "program.py").write_text(PROGRAM)
-    environment = {"PYTHONPATH": str(APISERVER.parent)}  # after the directory of the program
+    (tmp_path / "script.py").write_text(SCRIPT)
+    environment = {"PYTHONPATH": str(APISERVER.parent)}  # after the directory of the script
     run = subprocess.run(
-        [sys.executable, tmp_path / "program.py"], env=environment, capture_output=True, text=True, check=False
+        [sys.executable, tmp_path / "script.py"], env=environment, capture_output=True, text=True, check=False
     )
     assert run.stdout == "{'k': 'v'}\n", run.stderr

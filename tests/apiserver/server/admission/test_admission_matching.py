@@ -9,7 +9,7 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource, catalog
 from apiserver.server.admission import CREATE, DELETE, UPDATE, Attributes
-from apiserver.server.admission.matching import ConditionError, Conditions, Matcher
+from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError
 from apiserver.server.admission.options import WriteOptions
 from tests.apiserver.objects.kinds.cases import find
 
@@ -69,22 +69,22 @@ def rule(resources: str = "pods", operations: str = "*", versions: str = "*", gr
     ],
 )
 async def test_rules(match_rule: Object, attributes: Attributes, is_match: bool):
-    assert (await Matcher({"rules": [match_rule]}).find_version(attributes) is not None) is is_match
+    assert (await AdmissionMatcher({"rules": [match_rule]}).find_version(attributes) is not None) is is_match
 
 
 async def test_excluded_resources_do_not_match():
     match = {"resourceRules": [rule("*/*")], "excludeResourceRules": [rule("pods")]}
-    assert await Matcher(match).find_version(request()) is None
-    assert await Matcher(match).find_version(request("v1 secrets")) is not None
+    assert await AdmissionMatcher(match).find_version(request()) is None
+    assert await AdmissionMatcher(match).find_version(request("v1 secrets")) is not None
 
 
 async def test_rules_match_other_versions_unless_the_match_policy_is_exact():
     scalers = request("autoscaling/v1 horizontalpodautoscalers")
     match = {"rules": [rule("horizontalpodautoscalers", versions="v2")]}
-    assert await Matcher(match).find_version(scalers) is find("autoscaling/v2 horizontalpodautoscalers")
-    assert await Matcher({**match, "matchPolicy": "Exact"}).find_version(scalers) is None
+    assert await AdmissionMatcher(match).find_version(scalers) is find("autoscaling/v2 horizontalpodautoscalers")
+    assert await AdmissionMatcher({**match, "matchPolicy": "Exact"}).find_version(scalers) is None
     events = {"rules": [rule("events", groups="events.k8s.io")]}
-    assert await Matcher(events).find_version(request("v1 events")) is find("events.k8s.io/v1 events")
+    assert await AdmissionMatcher(events).find_version(request("v1 events")) is find("events.k8s.io/v1 events")
 
 
 @pytest.mark.parametrize(
@@ -100,17 +100,17 @@ async def test_rules_match_other_versions_unless_the_match_policy_is_exact():
 )
 async def test_namespace_selector(attributes: Attributes, is_match: bool):
     match = {"rules": [rule("*")], "namespaceSelector": {"matchLabels": {"tier": "prod"}}}
-    assert (await Matcher(match).find_version(attributes) is not None) is is_match
+    assert (await AdmissionMatcher(match).find_version(attributes) is not None) is is_match
 
 
 async def test_a_missing_namespace_is_an_error():
     match = {"rules": [rule()], "namespaceSelector": {"matchLabels": {"tier": "prod"}}}
     with pytest.raises(StatusError, match='namespaces "nowhere" not found'):
-        await Matcher(match).find_version(request(namespace="nowhere"))
+        await AdmissionMatcher(match).find_version(request(namespace="nowhere"))
 
 
 async def test_object_selector_matches_the_new_or_the_old_object():
-    matcher = Matcher({"rules": [rule()], "objectSelector": {"matchLabels": {"app": "web"}}})
+    matcher = AdmissionMatcher({"rules": [rule()], "objectSelector": {"matchLabels": {"app": "web"}}})
     web, other = {"metadata": {"labels": {"app": "web"}}}, {"metadata": {}}
     assert await matcher.find_version(request(operation=UPDATE, obj=other, old=web)) is not None
     assert await matcher.find_version(request(operation=UPDATE, obj=web, old=other)) is not None
@@ -118,7 +118,7 @@ async def test_object_selector_matches_the_new_or_the_old_object():
 
 
 def test_rules_never_match_the_configuration_of_admission():
-    matcher = Matcher({"rules": [rule("*/*")]})
+    matcher = AdmissionMatcher({"rules": [rule("*/*")]})
     assert matcher.may_match(CREATE, [find("v1 pods")], "status")
     assert not matcher.may_match(CREATE, [find("admissionregistration.k8s.io/v1 validatingwebhookconfigurations")], "")
 
@@ -137,6 +137,6 @@ async def test_all_conditions_must_be_true():
 async def test_errors_in_conditions_are_ignored_if_another_condition_is_false():
     variables = {"object": {"spec": {}}, "oldObject": None, "request": {}}
     assert not await conditions("object.spec.n == 1", "false").hold(variables)
-    with pytest.raises(ConditionError) as caught:
+    with pytest.raises(MatchConditionError) as caught:
         await conditions("true", "object.spec.n == 1").hold(variables)
     assert str(caught.value) == "expression 'object.spec.n == 1' resulted in error: no such key: n"

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.admission.reviews import AnswerError, apply_patch, denial, read_answer
+from apiserver.server.admission.reviews import WebhookResponseError, apply_patch, denial, read_response
 
 Object = dict[str, Any]
 
@@ -19,7 +19,7 @@ def read(may_patch: bool = True, version: str = "v1", **response: Any) -> Any:
         "kind": "AdmissionReview",
         "response": {"uid": "u", **response},
     }
-    return read_answer(review, "u", version, may_patch=may_patch)
+    return read_response(review, "u", version, may_patch=may_patch)
 
 
 def encoded(text: str) -> str:
@@ -49,7 +49,7 @@ def test_valid_responses():
     ],
 )
 def test_invalid_responses(response: Object, message: str):
-    with pytest.raises(AnswerError) as caught:
+    with pytest.raises(WebhookResponseError) as caught:
         read(**response)
     assert str(caught.value) == message
 
@@ -66,8 +66,8 @@ def test_invalid_responses(response: Object, message: str):
     ],
 )
 def test_bodies_that_are_not_reviews(review: Any, message: str):
-    with pytest.raises(AnswerError) as caught:
-        read_answer(review, "u", "v1", may_patch=True)
+    with pytest.raises(WebhookResponseError) as caught:
+        read_response(review, "u", "v1", may_patch=True)
     assert str(caught.value) == message
 
 

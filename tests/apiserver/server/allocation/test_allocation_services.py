@@ -1,4 +1,4 @@
-"""Cluster addresses and node ports of Services: allocated to one Service at a time, also by several API servers."""
+"""Cluster IPs and node ports of Services: allocated to one Service at a time, also by several API servers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
-from apiserver.server.allocation.node_ports import NodePorts, PortTakenError
+from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
 from kvcluster import AsyncCluster
 from kvcluster.errors import RequestTimeoutError
 from kvcluster.timing.clock import SystemClock
@@ -264,16 +264,20 @@ async def test_a_port_that_another_server_takes_during_a_failed_write_is_rejecte
             async def put_if(self, key: bytes, value: bytes, **named: int) -> Any:
                 if not self.has_failed:
                     self.has_failed = True
-                    await NodePorts(kv, range(30000, 32768), find_no_ports).allocate([30080], 0, "default/other")
+                    await NodePortAllocator(kv, range(30000, 32768), find_no_ports).allocate(
+                        [30080], 0, "default/other"
+                    )
                     raise RequestTimeoutError
                 return await kv.put_if(key, value, **named)
 
         with pytest.raises(PortTakenError, match="provided port is already allocated"):
-            await NodePorts(FailingOnce(), range(30000, 32768), find_no_ports).allocate([30080], 0, "default/mine")
+            await NodePortAllocator(FailingOnce(), range(30000, 32768), find_no_ports).allocate(
+                [30080], 0, "default/mine"
+            )
 
 
 class SlowStore:
-    """A client of the store. It answers a write of the Service when the test sets the event that it puts into `written`."""
+    """A client of the store. It acknowledges a write of the Service when the test sets the event that it puts into `written`."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv
@@ -286,22 +290,22 @@ class SlowStore:
     async def _write(self, method: Any, key: bytes, *rest: Any, **named: Any) -> Any:
         result = await method(key, *rest, **named)
         if key == SERVICE_KEY:
-            may_answer = asyncio.Event()
-            self.written.put_nowait(may_answer)
-            await may_answer.wait()
+            may_respond = asyncio.Event()
+            self.written.put_nowait(may_respond)
+            await may_respond.wait()
         return result
 
 
 async def hang_up_during_write(kv: SlowStore, server: ApiServer, request: str) -> None:
-    """Sends a request, and aborts its connection before the store has answered. Returns when the server has finished."""
+    """Sends a request, and aborts its connection before the store has responded. Returns when the server has finished."""
     _, wire = await asyncio.open_connection("127.0.0.1", int(server.url.rsplit(":", 1)[1]))
     wire.write(request.encode())
     async with asyncio.timeout(WAIT_S):
-        may_answer = await kv.written.get()
+        may_respond = await kv.written.get()
         wire.transport.abort()
         while server.web and server.web.connections:  # noqa: ASYNC110 - the server has no event for this
             await asyncio.sleep(0)
-        may_answer.set()
+        may_respond.set()
         metrics = server.in_process_transport()
         while IDLE not in (await metrics.request("GET", "/metrics")).body:  # noqa: ASYNC110
             await asyncio.sleep(0)

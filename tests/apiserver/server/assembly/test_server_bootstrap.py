@@ -14,14 +14,14 @@ from apiserver.objects.meta import deep_copy
 from apiserver.server import ApiServer
 from apiserver.server.assembly.initial_objects import (
     InitialObject,
-    Place,
+    ServerNetwork,
     initial_objects,
     initial_roles,
     kubernetes_service,
 )
 from kvcluster import AsyncCluster
 
-PLACE = Place("10.0.0.1", 6443, True, ("10.96.0.0/16",))
+PLACE = ServerNetwork("10.0.0.1", 6443, True, ("10.96.0.0/16",))
 INITIAL = [
     *initial_objects(PLACE, {}, "2026-01-01T00:00:00Z"),
     *initial_roles(for_machines=False),

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.config import AccessConfig
-from apiserver.server.assembly.tls import ServerTls
+from apiserver.server.assembly.tls import ApiServerTls
 from kvcluster.security.pki import PkiError, covers, find_pair, issue_serving, make_authority, write_pair
 from kvcluster.security.trust import build_client_context, load_certificate
 from tests.apiserver.server.assembly.conftest import call_over_socket
@@ -48,7 +48,7 @@ async def test_the_users_serving_certificate_is_served_and_kept(start, tmp_path,
 def test_a_certificate_of_the_users_ca_is_kept_although_it_lacks_names(tmp_path):
     serving = issue("kube-apiserver", AUTHORITY)
     files = dict(zip(("ca.crt", "ca.key", "apiserver.crt", "apiserver.key"), (*AUTHORITY, *serving), strict=True))
-    assert ServerTls(access(tmp_path, files), "127.0.0.1").identity.authority == AUTHORITY.certificate
+    assert ApiServerTls(access(tmp_path, files), "127.0.0.1").identity.authority == AUTHORITY.certificate
     assert read(tmp_path, files) == files
 
 
@@ -62,17 +62,17 @@ def test_a_certificate_of_the_users_ca_is_kept_although_it_lacks_names(tmp_path)
 )
 def test_an_unusable_pair_is_an_error_and_is_kept(tmp_path, files, message):
     with pytest.raises(PkiError, match=message):
-        ServerTls(access(tmp_path, files), "127.0.0.1")
+        ApiServerTls(access(tmp_path, files), "127.0.0.1")
     assert read(tmp_path, files) == files
 
 
 def test_a_generated_certificate_is_renewed_for_a_new_host(tmp_path):
-    ServerTls(access(tmp_path, {}), "127.0.0.1")
-    ServerTls(access(tmp_path, {}), "192.0.2.1")
+    ApiServerTls(access(tmp_path, {}), "127.0.0.1")
+    ApiServerTls(access(tmp_path, {}), "192.0.2.1")
     assert covers(find_pair(tmp_path, "apiserver"), ["192.0.2.1"])
 
 
 def test_a_key_in_the_certificate_file_is_not_published(tmp_path):
     write_pair(tmp_path, "tls", SERVING._replace(certificate=SERVING.certificate + SERVING.key))
-    identity = ServerTls(AccessConfig(tls_cert_file=str(tmp_path / "tls.crt")), "127.0.0.1").identity
+    identity = ApiServerTls(AccessConfig(tls_cert_file=str(tmp_path / "tls.crt")), "127.0.0.1").identity
     assert identity.ca == SERVING.certificate

@@ -63,7 +63,7 @@ async def server(start):
     return server
 
 
-async def test_requests_with_unknown_algorithms_and_names_are_answered(server):
+async def test_requests_with_unknown_algorithms_and_names_are_served(server):
     key = ed25519.Ed25519PrivateKey.generate()
     # A list with one name of the type x400Address.
     names = x509.UnrecognizedExtension(x509.ExtensionOID.SUBJECT_ALTERNATIVE_NAME, bytes.fromhex("3004a3023000"))

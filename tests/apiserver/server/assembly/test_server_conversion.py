@@ -73,7 +73,7 @@ def version(name: str, **properties: str) -> Object:
     return {"name": name, "served": True, "storage": name == "v1", "schema": schema, "selectableFields": selectable}
 
 
-DEFINITION = {
+CRD = {
     "metadata": {"name": "sites.ex.io"},
     "spec": {
         "group": "ex.io", "scope": "Namespaced", "names": {"plural": "sites", "kind": "Site"},
@@ -86,7 +86,7 @@ DEFINITION = {
         },
     },
 }  # fmt: skip
-DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
 @pytest.fixture
@@ -94,9 +94,9 @@ async def world(start: Start) -> AsyncIterator[World]:
     world = World(await start(AccessConfig()))
     async with serving(world.handle) as url:
         world.server.service_addresses.name("hooks/sites", url)
-        status, body = await world.call("POST", DEFINITIONS, DEFINITION)
+        status, body = await world.call("POST", CRDS, CRD)
         assert status == 201, body
-        async with aclosing(world.watch(DEFINITIONS)) as events:
+        async with aclosing(world.watch(CRDS)) as events:
             async for event in events:
                 conditions = event["object"]["status"]["conditions"] or ()
                 if any(each["type"] == "Established" and each["status"] == "True" for each in conditions):
@@ -188,15 +188,15 @@ async def test_a_failed_conversion_is_an_error_only_for_the_converted_version(wo
     assert (await world.call("GET", f"{SITES.format('v1')}/a"))[0] == 200
 
 
-async def test_a_definition_can_be_deleted_although_its_webhook_fails(world: World):
+async def test_a_crd_can_be_deleted_although_its_webhook_fails(world: World):
     await world.create("a", "v1", address="a:1")
     world.fault = {"result": {}}
-    await world.call("DELETE", f"{DEFINITIONS}/sites.ex.io")
-    async with aclosing(world.watch(DEFINITIONS)) as events:
+    await world.call("DELETE", f"{CRDS}/sites.ex.io")
+    async with aclosing(world.watch(CRDS)) as events:
         async for event in events:
             if event["type"] == "DELETED":
                 return
-    raise AssertionError("the watch ended before the definition was deleted")
+    raise AssertionError("the watch ended before the CRD was deleted")
 
 
 async def test_a_watch_ends_if_its_objects_cannot_be_converted(world: World):

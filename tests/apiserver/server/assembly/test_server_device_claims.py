@@ -1,4 +1,4 @@
-"""Who may write which part of the status of a ResourceClaim, and which namespaces get admin access to devices."""
+"""Who may write which status fields of a ResourceClaim, and which namespaces get admin access to devices."""
 
 from __future__ import annotations
 

@@ -6,18 +6,18 @@ from collections.abc import AsyncIterator
 
 from apiserver.server.assembly.in_process import InProcessStream
 from apiserver.server.http import Outlet, Response
-from apiserver.server.storage import Lines
+from apiserver.server.storage import EncodedLines
 
 
 class Log:
     """The log of a container. A kubelet sends it in pieces that do not end with lines."""
 
-    async def initial(self) -> AsyncIterator[Lines]:
+    async def initial(self) -> AsyncIterator[EncodedLines]:
         for piece in (b"first li", b"ne\n\nthi"):
-            yield Lines(0, piece, 1)
+            yield EncodedLines(0, piece, 1)
 
     def attach(self, outlet: Outlet) -> None:
-        outlet.deliver(Lines(0, b"rd\n", 1))
+        outlet.deliver(EncodedLines(0, b"rd\n", 1))
         outlet.finish()
 
     def close(self) -> None:

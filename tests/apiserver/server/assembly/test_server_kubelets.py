@@ -1,4 +1,4 @@
-"""The API server reaches the kubelet of a machine by HTTPS, at the address in the Node's status."""
+"""The API server reaches the kubelet of a real node by HTTPS, at the address in the Node's status."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def cluster(start, tmp_path):
     server = await start(SECURE)
     asked = []
 
-    async def answer(request: web.BaseRequest) -> web.StreamResponse:
+    async def serve(request: web.BaseRequest) -> web.StreamResponse:
         subject = request.transport.get_extra_info("peercert")["subject"]
         asked.append((dict(part[0] for part in subject), request.path_qs))
         return web.json_response(SUMMARY) if request.path == "/stats/summary" else web.Response(text="hello\n")
@@ -47,7 +47,7 @@ async def cluster(start, tmp_path):
     context.load_cert_chain(tmp_path / "kubelet.pem")
     context.load_verify_locations(cadata=server.ca.decode())
     context.verify_mode = ssl.CERT_REQUIRED
-    kubelet = web.Server(answer)
+    kubelet = web.Server(serve)
     listener = await asyncio.get_running_loop().create_server(kubelet, "127.0.0.1", 0, ssl=context)
     port = listener.sockets[0].getsockname()[1]
     status = {
@@ -74,9 +74,9 @@ async def test_the_kubelet_sees_the_certificate_of_the_api_server(cluster):
 async def test_a_node_without_an_address_has_no_logs(cluster):
     server, _ = cluster
     await call(server, ADMIN_USER, "PATCH", "/api/v1/nodes/n1/status", {"status": {"addresses": None}}, **MERGE)
-    status, answer = await call(server, ADMIN_USER, "GET", "/api/v1/namespaces/default/pods/web/log")
+    status, response = await call(server, ADMIN_USER, "GET", "/api/v1/namespaces/default/pods/web/log")
     assert status == 500
-    assert "no preferred addresses found" in answer["message"]
+    assert "no preferred addresses found" in response["message"]
 
 
 def test_containers_that_were_not_measured_yet_have_no_usage():

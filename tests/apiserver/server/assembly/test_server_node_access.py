@@ -1,4 +1,4 @@
-"""What kubelets may do with --authorization-mode Node,RBAC, compared with the answers of a kube-apiserver."""
+"""What kubelets may do with --authorization-mode Node,RBAC, compared with the responses of a kube-apiserver."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ async def server(start):
 
 
 def review_of(question: str) -> dict:
-    """The SubjectAccessReview for a line of the recorded answers."""
+    """The SubjectAccessReview for a line of the recorded responses."""
     verb, group, what, *rest = question.split()
     if group == "url":
         asked = {"nonResourceAttributes": {"verb": verb, "path": what}}

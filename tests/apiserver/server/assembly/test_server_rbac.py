@@ -230,7 +230,7 @@ async def test_creating_by_update_or_apply_needs_permission_to_create(server):
 
 
 async def test_the_owner_of_a_namespace_cannot_change_the_addresses_of_the_api_server(server):
-    """They may be loopback addresses, and lead through the proxy to other programs of this machine."""
+    """They may be loopback addresses, and lead through the proxy to other processes on the host."""
     await create(server, "namespaces/default/roles", role("owner", rule(["*"], "*", ["*"])))
     await create(server, "namespaces/default/rolebindings", binding("b", "Role", "owner", "ada"))
     merge = {"Content_Type": "application/merge-patch+json"}

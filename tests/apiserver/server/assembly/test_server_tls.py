@@ -20,10 +20,10 @@ from cryptography.x509.oid import NameOID
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server import ApiServer
 from apiserver.server.assembly.access_control import check_access
-from apiserver.server.assembly.tls import ServerTls
+from apiserver.server.assembly.tls import ApiServerTls
 from apiserver.server.auth import ADMIN_USER, User
 from kvcluster.security.pki import (
-    Pair,
+    KeyPair,
     covers,
     find_pair,
     issue_client,
@@ -39,7 +39,7 @@ WHOAMI = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 TOKENS = "/api/v1/namespaces/default/serviceaccounts/bot/token"
 
 
-def trusting(ca: bytes, client: Pair | None = None, directory=None) -> ssl.SSLContext:
+def trusting(ca: bytes, client: KeyPair | None = None, directory=None) -> ssl.SSLContext:
     """A context that trusts this CA. client: a certificate to show; it is written to `directory`."""
     context = ssl.create_default_context(cadata=ca.decode())
     if client is not None:
@@ -62,7 +62,7 @@ async def secure(start, tmp_path):
 async def test_the_administrator_has_a_client_certificate(secure, tmp_path):
     credentials = secure.credentials
     assert secure.url.startswith("https://")
-    context = trusting(credentials.ca, Pair(credentials.certificate, credentials.key), tmp_path)
+    context = trusting(credentials.ca, KeyPair(credentials.certificate, credentials.key), tmp_path)
     status, user = await whoami(secure, context=context)
     assert (status, user["username"]) == (201, "kubernetes-admin")
     assert user["groups"] == ["system:masters", "system:authenticated"]
@@ -70,7 +70,7 @@ async def test_the_administrator_has_a_client_certificate(secure, tmp_path):
 
 
 async def test_a_client_certificate_contains_the_user_and_groups(secure, tmp_path):
-    authority = Pair((tmp_path / "pki/ca.crt").read_bytes(), (tmp_path / "pki/ca.key").read_bytes())
+    authority = KeyPair((tmp_path / "pki/ca.crt").read_bytes(), (tmp_path / "pki/ca.key").read_bytes())
     context = trusting(authority.certificate, issue_client(authority, "ada", ["dev", "ops"]), tmp_path)
     status, user = await whoami(secure, context=context)
     assert (status, user["username"], user["groups"]) == (201, "ada", ["dev", "ops", "system:authenticated"])
@@ -122,7 +122,7 @@ async def test_generated_certificates_are_reused_and_keys_are_private(start, tmp
     assert first.credentials.ca == second.credentials.ca
     for name in ("ca.key", "apiserver.key", "sa.key"):
         assert (tmp_path / "pki" / name).stat().st_mode & 0o777 == 0o600
-    identity = ServerTls(access, "127.0.0.1").identity
+    identity = ApiServerTls(access, "127.0.0.1").identity
     assert identity.authority_key.startswith(b"-----BEGIN")
     assert "PRIVATE" not in repr(first.credentials) + repr(identity)
 
@@ -131,7 +131,7 @@ async def test_certificate_files_are_reloaded_when_they_change(tmp_path):
     authority = make_authority()
     write_pair(tmp_path, "tls", issue_serving(authority, ["127.0.0.1"]))
     files = {"tls_cert_file": str(tmp_path / "tls.crt"), "tls_private_key_file": str(tmp_path / "tls.key")}
-    tls = ServerTls(AccessConfig(**files), "127.0.0.1")
+    tls = ApiServerTls(AccessConfig(**files), "127.0.0.1")
     assert tls.check_files() == ""
     (tmp_path / "tls.key").write_text("no key")
     assert "tls.crt" in tls.check_files()
@@ -206,11 +206,11 @@ async def test_a_service_account_token_is_valid_until_the_account_is_deleted(sec
     assert obj["status"] == {"user": {}, "error": '[invalid bearer token, serviceaccounts "bot" not found]'}
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has nodes that run programs")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has nodes that run processes")
 async def test_pods_cannot_use_the_credentials_of_an_administrator(secure, start, bot, tmp_path):
     """They may have read a copy of the kubeconfig."""
     admin, pods = secure.credentials, {"source": "127.244.0.9"}
-    context = trusting(admin.ca, Pair(admin.certificate, admin.key), tmp_path)
+    context = trusting(admin.ca, KeyPair(admin.certificate, admin.key), tmp_path)
     status, rejection = await whoami(secure, context=context, **pods)
     assert status == 403 and "not valid in a pod" in rejection["message"]
     _, obj = await call(secure, ADMIN_USER, "POST", TOKENS, token_request())
@@ -355,7 +355,7 @@ def issue_authority(authority, name):
     builder = builder.add_extension(identifier, critical=False)
     pem = serialization.Encoding.PEM
     private = own.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    return Pair(builder.sign(key, hashes.SHA256()).public_bytes(pem), private)
+    return KeyPair(builder.sign(key, hashes.SHA256()).public_bytes(pem), private)
 
 
 async def test_only_an_allowed_proxy_can_name_the_user_in_headers(start, tmp_path):
@@ -383,7 +383,7 @@ async def test_only_an_allowed_proxy_can_name_the_user_in_headers(start, tmp_pat
     assert (await whoami(server, context=other, headers=headers))[0] == 403
     intermediate = issue_authority(proxies, "intermediate")
     issued = issue_client(intermediate, "front", ["system:masters"])
-    chain = trusting(ca, Pair(issued.certificate + intermediate.certificate, issued.key), tmp_path)
+    chain = trusting(ca, KeyPair(issued.certificate + intermediate.certificate, issued.key), tmp_path)
     assert (await whoami(server, context=chain))[0] == 403
     assert (await whoami(server, context=chain, headers=headers))[0] == 403
     client = trusting(ca, issue_client(clients, "eve"), tmp_path)
@@ -401,7 +401,7 @@ async def test_clients_that_do_not_read_a_list_get_no_copies_of_it(secure, tmp_p
         large = {"metadata": {"name": f"a{number}"}, "data": {"a": "x" * (list_bytes // 8)}}
         await call(secure, ADMIN_USER, "POST", path, large)
     credentials = secure.credentials
-    context = trusting(credentials.ca, Pair(credentials.certificate, credentials.key), tmp_path)
+    context = trusting(credentials.ca, KeyPair(credentials.certificate, credentials.key), tmp_path)
     await call_over_socket(secure, "GET", path, context=context)  # encodes the parts that readers share
     async with aiohttp.ClientSession(headers={"Accept-Encoding": "identity"}) as session:
         tracemalloc.start()

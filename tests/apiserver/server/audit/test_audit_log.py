@@ -124,7 +124,7 @@ DEEP = b'{"metadata": {"name": "deep"}, "unknown": ' + b"[" * 253 + b"]" * 253 +
     [(b'{"metadata": [1]}', 400), (b'{"metadata": {"name": "odd"}, "items": 5}', 201), (DEEP, 201)],
     ids=["metadata", "items", "depth"],
 )
-async def test_requests_with_unusual_bodies_are_answered_and_logged(tmp_path: Path, body: bytes, status: int):
+async def test_requests_with_unusual_bodies_are_served_and_logged(tmp_path: Path, body: bytes, status: int):
     (tmp_path / "policy.yaml").write_text(POLICY)
     audit = AuditConfig(str(tmp_path / "audit.log"), str(tmp_path / "policy.yaml"))
     async with AsyncCluster(members=1) as store:

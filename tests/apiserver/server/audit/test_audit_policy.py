@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.server.audit.policy import LEVELS, PolicyError, load_policy, parse_policy
+from apiserver.server.audit.policy import LEVELS, AuditPolicyError, load_policy, parse_policy
 from apiserver.server.auth import User
 from apiserver.server.http import Request
 
@@ -80,16 +80,16 @@ def test_rules_inherit_options_and_add_their_omitted_stages():
     ],
 )
 def test_the_error_for_an_invalid_policy_names_the_field(document: dict, text: str):
-    with pytest.raises(PolicyError, match=text):
+    with pytest.raises(AuditPolicyError, match=text):
         parse_policy(document)
 
 
 def test_the_error_for_an_unreadable_policy_names_the_file(tmp_path):
     broken = tmp_path / "policy.yaml"
-    with pytest.raises(PolicyError, match="policy.yaml: No such file"):
+    with pytest.raises(AuditPolicyError, match="policy.yaml: No such file"):
         load_policy(str(broken))
     broken.write_text("rules: [")
-    with pytest.raises(PolicyError, match="audit policy .*policy.yaml: "):
+    with pytest.raises(AuditPolicyError, match="audit policy .*policy.yaml: "):
         load_policy(str(broken))
-    with pytest.raises(PolicyError, match="--audit-policy-file"):
+    with pytest.raises(AuditPolicyError, match="--audit-policy-file"):
         load_policy("")

@@ -1,4 +1,4 @@
-"""Bootstrap tokens, with which machines join."""
+"""Bootstrap tokens, with which nodes join."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.server.auth import RoleIndex, Rules, User, build_bootstrap_policy, escalation_text, reconcile
+from apiserver.server.auth import ResolvedRules, RoleIndex, User, build_bootstrap_policy, escalation_message, reconcile
 from apiserver.server.auth.authorization import AuthorizationRequest
 from apiserver.server.auth.bootstrap_policy import parse_rule
 from apiserver.server.auth.escalation import find_missing
@@ -36,8 +36,10 @@ def test_rules_cover_only_the_permissions_that_they_grant(held, wanted, is_cover
 
 def test_missing_permissions_are_listed_compactly():
     user = User("ada", groups=("dev", "system:authenticated"))
-    text = escalation_text(
-        user, Rules(rules("get core pods")), rules("get,list,watch core pods", "get url /metrics", "get core secrets x")
+    text = escalation_message(
+        user,
+        ResolvedRules(rules("get core pods")),
+        rules("get,list,watch core pods", "get url /metrics", "get core secrets x"),
     )
     assert text == (
         'user "ada" (groups=["dev" "system:authenticated"]) is attempting to grant RBAC permissions not currently '
@@ -46,7 +48,10 @@ def test_missing_permissions_are_listed_compactly():
         '{APIGroups:[""], Resources:["secrets"], ResourceNames:["x"], Verbs:["get"]}\n'
         '{NonResourceURLs:["/metrics"], Verbs:["get"]}'
     )
-    assert escalation_text(user, Rules(rules("* * *", "* url *")), rules("get core pods", "get url /metrics")) == ""
+    assert (
+        escalation_message(user, ResolvedRules(rules("* * *", "* url *")), rules("get core pods", "get url /metrics"))
+        == ""
+    )
 
 
 def identity(obj):
@@ -95,7 +100,7 @@ def test_reconciling_adds_missing_rules_and_keeps_existing_ones():
 
 def test_huge_rules_are_rejected_without_checking_each_permission():
     huge = [{field: [str(n) for n in range(3000)] for field in ("verbs", "apiGroups", "resources")}]
-    held = Rules(rules("* * *"))
-    assert escalation_text(User("ada"), held, huge) == (
+    held = ResolvedRules(rules("* * *"))
+    assert escalation_message(User("ada"), held, huge) == (
         'user "ada" is attempting to grant more than 10000 permissions at once'
     )

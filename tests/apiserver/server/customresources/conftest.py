@@ -1,4 +1,4 @@
-"""A client for an API server with an embedded store, and the definition of a custom resource, Widget."""
+"""A client for an API server with an embedded store, and the CRD of a custom resource, Widget."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def version(name: str = "v1", *, storage: bool = True, **more: Any) -> dict[str,
     return {"name": name, "served": True, "storage": storage, "schema": {"openAPIV3Schema": schema}, **more}
 
 
-def definition(*versions: dict[str, Any], plural: str = "widgets", group: str = "ex.io", **spec: Any) -> dict[str, Any]:
+def make_crd(*versions: dict[str, Any], plural: str = "widgets", group: str = "ex.io", **spec: Any) -> dict[str, Any]:
     names = {"plural": plural, "kind": plural[:-1].title(), **spec.pop("names", {})}
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
@@ -103,7 +103,7 @@ class Api:
         return made
 
     async def declare(self, body: Any) -> Any:
-        """Creates a definition and waits until it is established."""
+        """Creates a CRD and waits until it is established."""
         await self.create(CRDS, body)
         return await self.until(body["metadata"]["name"], lambda crd: condition(crd, "Established") == "True")
 
@@ -113,7 +113,7 @@ class Api:
             pass
 
     async def until(self, name: str, holds: Callable[[Any], bool]) -> Any:
-        """Waits until a condition holds for the definition (None if it is deleted), and returns the definition."""
+        """Waits until a condition holds for the CRD (None if it is deleted), and returns the CRD."""
         selector = f"fieldSelector=metadata.name%3D{name}"
         listed = await self.get(f"{CRDS}?{selector}")
         seen = listed["items"][0] if listed["items"] else None

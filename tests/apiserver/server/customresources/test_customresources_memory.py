@@ -1,4 +1,4 @@
-"""A deleted definition leaves nothing in memory: its schema may have a megabyte, and definitions come and go."""
+"""A deleted CRD leaves nothing in memory: its schema may have a megabyte, and CRDs come and go."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from weakref import ref
 
 import pytest
 
-from tests.apiserver.server.customresources.conftest import APPLY, CRDS, WIDGETS, Api, definition, version, widget
+from tests.apiserver.server.customresources.conftest import APPLY, CRDS, WIDGETS, Api, make_crd, version, widget
 from tests.waiting import WAIT_S
 
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
@@ -24,8 +24,8 @@ def no_collector() -> Iterator[None]:
     gc.enable()
 
 
-async def test_a_deleted_definition_is_freed(api: Api, no_collector: None) -> None:
-    crd = definition(version("v1"), version("v2", storage=False))
+async def test_a_deleted_crd_is_freed(api: Api, no_collector: None) -> None:
+    crd = make_crd(version("v1"), version("v2", storage=False))
     await api.declare(crd)
     await api.create(WIDGETS, widget(size=2))
     await api.patch(f"{WIDGETS}/a?fieldManager=me&force=true", widget(size=3), APPLY)

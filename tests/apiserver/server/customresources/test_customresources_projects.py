@@ -1,4 +1,4 @@
-"""Definitions with the constructs of those of widely used projects can be installed, and validate their objects."""
+"""CRDs with the schema constructs of popular projects can be installed, and validate their objects."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.apiserver.server.customresources.conftest import Api, definition, version
+from tests.apiserver.server.customresources.conftest import Api, make_crd, version
 
 # Like JobSet: pod templates in lists, lists by key, and rules that compare a list with its former value.
 JOB_GROUP = """
@@ -163,9 +163,9 @@ properties:
     ],
     ids=["job-group", "references", "alternatives", "tracing"],
 )
-async def test_definitions_install(api: Api, schema: str, accepted: Any, rejected: Any, why: str):
+async def test_crds_install(api: Api, schema: str, accepted: Any, rejected: Any, why: str):
     whole = {"type": "object", "properties": {"spec": yaml.safe_load(schema)}}
-    await api.declare(definition(version(schema={"openAPIV3Schema": whole}), plural="samples"))
+    await api.declare(make_crd(version(schema={"openAPIV3Schema": whole}), plural="samples"))
     samples = "/apis/ex.io/v1/namespaces/default/samples"
     sample = {"apiVersion": "ex.io/v1", "kind": "Sample", "metadata": {"name": "a"}}
     await api.create(samples, {**sample, "spec": accepted})

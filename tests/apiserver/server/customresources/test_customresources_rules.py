@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.apiserver.server.customresources.conftest import WIDGETS, Api, definition, version, widget
+from tests.apiserver.server.customresources.conftest import WIDGETS, Api, make_crd, version, widget
 
 TEXT = {"type": "string"}
 
 
 def _with_rules(*rules: str, **properties):
-    """A definition whose spec has these properties and rules."""
+    """A CRD whose spec has these properties and rules."""
     spec = {"type": "object", "properties": properties, "x-kubernetes-validations": [{"rule": rule} for rule in rules]}
-    return definition(version(schema={"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}))
+    return make_crd(version(schema={"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}))
 
 
 @pytest.mark.parametrize("name", ["namespace", "return", "if", "import", "package", "const"])

@@ -1,4 +1,4 @@
-"""Custom resources over HTTP: definitions, objects, versions, and deletion."""
+"""Custom resources over HTTP: CRDs, objects, versions, and deletion."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.apiserver.server.customresources.conftest import (
     WIDGETS,
     Api,
     condition,
-    definition,
+    make_crd,
     version,
     widget,
 )
@@ -44,11 +44,11 @@ FULL = {
 
 
 def _full(**more):
-    """The definition of a custom resource that uses every feature of FULL."""
-    return definition(version(**FULL, **more), names={"shortNames": ["wd"], "categories": ["things"]})
+    """The CRD of a custom resource that uses every feature of FULL."""
+    return make_crd(version(**FULL, **more), names={"shortNames": ["wd"], "categories": ["things"]})
 
 
-async def test_established_definitions_have_accepted_names(api: Api):
+async def test_established_crds_have_accepted_names(api: Api):
     made = await api.declare(_full())
     status = made["status"]
     assert status["acceptedNames"] == {
@@ -92,7 +92,7 @@ async def test_spec_and_status_are_updated_separately(api: Api):
 
 async def test_true_instead_of_1_is_a_new_generation(api: Api):
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    await api.declare(definition(version(schema=schema)))
+    await api.declare(make_crd(version(schema=schema)))
     await api.create(WIDGETS, widget(debug=1))
     for debug, generation in ((True, 2), (True, 2), (1, 3)):
         made = await api.patch(f"{WIDGETS}/a", {"spec": {"debug": debug}})
@@ -100,7 +100,7 @@ async def test_true_instead_of_1_is_a_new_generation(api: Api):
 
 
 async def test_without_a_status_subresource_the_status_is_an_ordinary_field(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     made = await api.create(WIDGETS, {**widget(), "status": {"size": 9}})
     assert made["status"] == {"size": 9}
     made = await api.patch(f"{WIDGETS}/a", {"status": {"size": 8}})
@@ -138,10 +138,10 @@ async def test_columns(api: Api):
 
 
 async def test_columns_show_the_first_value_of_a_path(api: Api):
-    """Only the beginning of a path is checked. Published definitions have `[]`, and a table ends before an invalid path."""
+    """Only the beginning of a path is checked. Published CRDs have `[]`, and a table ends before an invalid path."""
     paths = ".spec.parts[*].name", ".spec.parts[].name", ".spec.none", ".spec.parts[", ".spec.size"
     columns = [{"name": path, "type": "string", "jsonPath": path} for path in paths]
-    await api.declare(definition(version(additionalPrinterColumns=columns)))
+    await api.declare(make_crd(version(additionalPrinterColumns=columns)))
     await api.create(WIDGETS, widget(parts=[{"name": "x"}, {"name": "y"}]))
     table = await api.get(WIDGETS, Accept="application/json;as=Table;v=v1;g=meta.k8s.io")
     assert [column["name"] for column in table["columnDefinitions"]] == ["Name", *paths[:3]]
@@ -149,7 +149,7 @@ async def test_columns_show_the_first_value_of_a_path(api: Api):
 
 
 async def test_finalizers_without_a_domain_cause_a_warning(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     body = widget()
     body["metadata"]["finalizers"] = ["ex.io/a", "mine", "orphan"]
     await api.create(WIDGETS, body)
@@ -160,7 +160,7 @@ async def test_finalizers_without_a_domain_cause_a_warning(api: Api):
 
 
 async def test_default_columns_are_name_and_age(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     await api.create(WIDGETS, widget())
     table = await api.get(WIDGETS, Accept="application/json;as=Table;v=v1;g=meta.k8s.io")
     assert [each["name"] for each in table["columnDefinitions"]] == ["Name", "Age"]
@@ -181,7 +181,7 @@ async def test_selectable_fields(api: Api):
 
 
 async def test_put_needs_a_resource_version(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     made = await api.create(WIDGETS, widget())
     status, response = await api.call("PUT", f"{WIDGETS}/a", widget(size=2))
     assert (status, response["reason"]) == (422, "Invalid")
@@ -194,7 +194,7 @@ async def test_put_needs_a_resource_version(api: Api):
 
 
 async def test_patches(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     await api.create(WIDGETS, widget())
     made = await api.patch(
         f"{WIDGETS}/a", [{"op": "add", "path": "/spec/color", "value": "red"}], "application/json-patch+json"
@@ -209,7 +209,7 @@ async def test_patches(api: Api):
 
 
 async def test_apply_merges_lists_by_the_keys_of_the_schema(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     one = {**widget(), "spec": {"parts": [{"name": "x", "count": 2}]}}
     two = {**widget(), "spec": {"parts": [{"name": "y", "count": 3}]}}
     await api.call("PATCH", f"{WIDGETS}/a?fieldManager=one", one, Content_Type=APPLY)
@@ -223,7 +223,7 @@ async def test_apply_merges_lists_by_the_keys_of_the_schema(api: Api):
 
 
 async def test_protobuf_is_not_supported(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     protobuf = "application/vnd.kubernetes.protobuf"
     status, _ = await api.call("GET", WIDGETS, Accept=protobuf)
     assert status == 406
@@ -255,7 +255,7 @@ async def test_discovery_and_openapi(api: Api):
 
 async def test_versions_are_views_of_the_same_objects(api: Api):
     old = version("v1beta1", storage=False, deprecated=True)
-    await api.declare(definition(old, version("v1")))
+    await api.declare(make_crd(old, version("v1")))
     group = next(each for each in (await api.get("/apis"))["groups"] if each["name"] == "ex.io")
     assert [each["version"] for each in group["versions"]] == ["v1", "v1beta1"]
     beta = WIDGETS.replace("v1/", "v1beta1/", 1)
@@ -281,7 +281,7 @@ async def test_each_version_has_its_own_schema(api: Api):
         "required": ["spec"],
         "properties": {"spec": {"type": "object", "required": ["color"], "properties": {"color": {"type": "string"}}}},
     }
-    await api.declare(definition(version("v1", storage=False), strict))
+    await api.declare(make_crd(version("v1", storage=False), strict))
     await api.create(WIDGETS, widget(size=3))
     newer = WIDGETS.replace("v1/", "v2/", 1)
     status, response = await api.call("POST", newer, widget("b", "v2"))
@@ -291,7 +291,7 @@ async def test_each_version_has_its_own_schema(api: Api):
 
 
 async def test_unserved_versions_are_not_found(api: Api):
-    await api.declare(definition(version("v1beta1", storage=False), version("v1")))
+    await api.declare(make_crd(version("v1beta1", storage=False), version("v1")))
     beta = WIDGETS.replace("v1/", "v1beta1/", 1)
     assert (await api.call("GET", beta))[0] == 200
     crd = await api.get(f"{CRDS}/widgets.ex.io")
@@ -302,7 +302,7 @@ async def test_unserved_versions_are_not_found(api: Api):
 
 
 async def test_objects_get_a_new_storage_version_when_they_are_written(api: Api):
-    first = definition(version("v1"), version("v2", storage=False))
+    first = make_crd(version("v1"), version("v2", storage=False))
     await api.declare(first)
     await api.create(WIDGETS, widget(size=2))
     crd = await api.get(f"{CRDS}/widgets.ex.io")
@@ -331,7 +331,7 @@ async def test_objects_get_a_new_storage_version_when_they_are_written(api: Api)
 
 
 async def test_new_defaults_also_apply_to_stored_objects(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     await api.create(WIDGETS, widget())
     crd = await api.get(f"{CRDS}/widgets.ex.io")
     spec = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
@@ -344,7 +344,7 @@ async def test_new_defaults_also_apply_to_stored_objects(api: Api):
 
 
 async def test_watches_end_when_the_schema_changes_and_can_be_resumed(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     made = await api.create(WIDGETS, widget())
     url = f"{api.server.url}{WIDGETS}?watch=1&resourceVersion="
     watch = await api.session.get(url + made["metadata"]["resourceVersion"])
@@ -360,7 +360,7 @@ async def test_watches_end_when_the_schema_changes_and_can_be_resumed(api: Api):
 
 
 async def test_unchanged_values_are_valid_under_a_stricter_schema(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     await api.create(WIDGETS, widget(size=9, color="red"))
     crd = await api.get(f"{CRDS}/widgets.ex.io")
     size = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["size"]
@@ -377,8 +377,8 @@ async def test_unchanged_values_are_valid_under_a_stricter_schema(api: Api):
 # Deletion, names and conditions ---------------------------------------------------------------------------------------
 
 
-async def test_deleting_a_definition_deletes_its_objects_first(api: Api):
-    await api.declare(definition())
+async def test_deleting_a_crd_deletes_its_objects_first(api: Api):
+    await api.declare(make_crd())
     await api.create(WIDGETS, {**widget("held"), "metadata": {"name": "held", "finalizers": ["ex.io/hold"]}})
     await api.create(WIDGETS, widget("free"))
     watch = await api.session.get(f"{api.server.url}{WIDGETS}?watch=1&resourceVersion=0")
@@ -404,7 +404,7 @@ async def test_deleting_a_definition_deletes_its_objects_first(api: Api):
     lines = [json.loads(line) async for line in watch.content]  # the watch ends when the resource is no longer served
     assert [line["type"] for line in lines if line["object"]["metadata"]["name"] == "held"][-1] == "DELETED"
     assert "ex.io" not in [each["name"] for each in (await api.get("/apis"))["groups"]]
-    again = await api.declare(definition())
+    again = await api.declare(make_crd())
     assert condition(again, "Established") == "True"
     assert (await api.get(WIDGETS))["items"] == []
 
@@ -413,7 +413,7 @@ async def test_a_removal_that_fails_is_repeated_by_one_task(
     api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ):
     monkeypatch.setattr(custom_resources, "RETRY_S", 0.001)
-    await api.declare(definition())
+    await api.declare(make_crd())
     await api.create(WIDGETS, widget())
     rule = {"apiGroups": ["ex.io"], "apiVersions": ["v1"], "operations": ["DELETE"], "resources": ["widgets"]}
     policy = {"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false"}]}
@@ -429,23 +429,23 @@ async def test_a_removal_that_fails_is_repeated_by_one_task(
     await api.until("widgets.ex.io", lambda seen: seen is None)
 
 
-async def test_deleting_a_definition_deletes_objects_of_unserved_versions(api: Api):
-    await api.declare(definition())
+async def test_deleting_a_crd_deletes_objects_of_unserved_versions(api: Api):
+    await api.declare(make_crd())
     await api.create(WIDGETS, widget())
     crd = await api.get(f"{CRDS}/widgets.ex.io")
     crd["spec"]["versions"][0]["served"] = False
     assert (await api.call("PUT", f"{CRDS}/widgets.ex.io", crd))[0] == 200
     await api.call("DELETE", f"{CRDS}/widgets.ex.io")
     await api.until("widgets.ex.io", lambda seen: seen is None)
-    await api.declare(definition())
+    await api.declare(make_crd())
     assert (await api.get(WIDGETS))["items"] == []
 
 
-async def test_all_servers_of_a_store_serve_a_definition(api: Api, store):
+async def test_all_servers_of_a_store_serve_a_crd(api: Api, store):
     second = ApiServer(ApiServerConfig(), store.client())
     await second.start()
     try:
-        await api.declare(definition())
+        await api.declare(make_crd())
         await api.create(WIDGETS, widget(size=4))
         async with aiohttp.ClientSession() as session:
             other = Api(session, second)
@@ -463,9 +463,9 @@ async def test_all_servers_of_a_store_serve_a_definition(api: Api, store):
         await third.stop()
 
 
-async def test_names_belong_to_the_first_definition(api: Api):
-    await api.declare(definition(names={"shortNames": ["wd"]}))
-    later = definition(plural="wedges", names={"shortNames": ["wd"]})
+async def test_names_belong_to_the_first_crd(api: Api):
+    await api.declare(make_crd(names={"shortNames": ["wd"]}))
+    later = make_crd(plural="wedges", names={"shortNames": ["wd"]})
     await api.create(CRDS, later)
     crd = await api.until("wedges.ex.io", lambda seen: condition(seen, "NamesAccepted") == "False")
     assert condition(crd, "Established") == "False"
@@ -477,7 +477,7 @@ async def test_names_belong_to_the_first_definition(api: Api):
 
 
 async def test_cluster_scope_and_generated_names(api: Api):
-    await api.declare(definition(scope="Cluster"))
+    await api.declare(make_crd(scope="Cluster"))
     made = await api.create("/apis/ex.io/v1/widgets", {**widget(), "metadata": {"generateName": "w-"}})
     assert made["metadata"]["name"].startswith("w-")
     assert "namespace" not in made["metadata"]
@@ -492,11 +492,11 @@ async def test_cluster_scope_and_generated_names(api: Api):
     ],
 )
 async def test_groups_of_kubernetes_need_an_approval(api: Api, annotation, status, reason):
-    body = definition(group="ex.k8s.io")
+    body = make_crd(group="ex.k8s.io")
     if annotation:
         body["metadata"]["annotations"] = {"api-approved.kubernetes.io": annotation}
-    answered, made = await api.call("POST", CRDS, body)
-    assert answered == status
+    code, made = await api.call("POST", CRDS, body)
+    assert code == status
     if reason:
         crd = await api.until("widgets.ex.k8s.io", lambda seen: condition(seen, "Established") == "True")
         found = [
@@ -514,7 +514,7 @@ async def test_each_group_version_has_an_api_service(api: Api):
     core = await api.get(f"{path}/v1.")
     assert core["spec"] == {"version": "v1", "groupPriorityMinimum": 18000, "versionPriority": 1}
     assert core["status"]["conditions"][0]["reason"] == "Local"
-    await api.declare(definition())
+    await api.declare(make_crd())
     await api.wait_for_status(200, f"{path}/v1.ex.io")
     await api.call("DELETE", f"{CRDS}/widgets.ex.io")
     await api.until("widgets.ex.io", lambda seen: seen is None)
@@ -522,7 +522,7 @@ async def test_each_group_version_has_an_api_service(api: Api):
 
 
 async def test_other_controllers_can_write_conditions(api: Api):
-    made = await api.declare(definition())
+    made = await api.declare(make_crd())
     others = {"type": "Audited", "status": "True", "reason": "Test", "message": ""}
     made["status"]["conditions"].append(others)
     status, response = await api.call("PUT", f"{CRDS}/widgets.ex.io/status", made)
@@ -546,7 +546,7 @@ async def test_unknown_fields_of_embedded_metadata(api: Api):
         "type": "object",
         "properties": {"spec": {"type": "object", "properties": {"template": template}}},
     }
-    await api.declare(definition({**version(), "schema": {"openAPIV3Schema": schema}}))
+    await api.declare(make_crd({**version(), "schema": {"openAPIV3Schema": schema}}))
     inner = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "x", "odd": 1, "creationTimestamp": None}}
     body = widget(template={**inner, "extra": 1})
     body["metadata"]["odd"] = 1
@@ -565,7 +565,7 @@ async def test_unknown_fields_of_embedded_metadata(api: Api):
 
 
 async def test_bodies_of_another_type(api: Api):
-    await api.declare(definition())
+    await api.declare(make_crd())
     status, response = await api.call("POST", WIDGETS, {**widget(), "apiVersion": "ex.io/v2"})
     message = "the API version in the data (ex.io/v2) does not match the expected API version (ex.io/v1)"
     assert (status, response["message"]) == (400, message)
@@ -577,7 +577,7 @@ async def test_bodies_of_another_type(api: Api):
 async def test_other_requests_are_served_while_a_slow_pattern_is_matched(api: Api):
     spec = {"type": "object", "properties": {"text": {"type": "string", "pattern": ".*a.{1000}.*b.{1000}.*c.{1000}$"}}}
     schema = {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}
-    await api.declare(definition(version(schema=schema)))
+    await api.declare(make_crd(version(schema=schema)))
     text = "".join(Random(1).choices("abc", k=8_000))
     served = 0
     slow = asyncio.create_task(api.call("POST", WIDGETS, widget(text=text)))
@@ -590,7 +590,7 @@ async def test_other_requests_are_served_while_a_slow_pattern_is_matched(api: Ap
 
 async def test_objects_with_too_many_levels_are_rejected_and_do_not_break_lists(api: Api):
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    await api.declare(definition(version(schema=schema)))
+    await api.declare(make_crd(version(schema=schema)))
     statuses = set()
     for depth in (200, *range(230, 260)):
         nested: object = "x"
@@ -605,13 +605,13 @@ async def test_objects_with_too_many_levels_are_rejected_and_do_not_break_lists(
 async def test_a_huge_number_in_an_integer_column_does_not_break_tables(api: Api):
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     columns = [{"name": "Size", "type": "integer", "jsonPath": ".spec.size"}]
-    await api.declare(definition(version(schema=schema, additionalPrinterColumns=columns)))
+    await api.declare(make_crd(version(schema=schema, additionalPrinterColumns=columns)))
     await api.create(WIDGETS, widget(size=1e300))
     table = await api.get(WIDGETS, Accept="application/json;as=Table;v=v1;g=meta.k8s.io")
     assert [row["cells"] for row in table["rows"]] == [["a", None]]
 
 
-async def test_a_definition_whose_status_cannot_be_written_does_not_delay_others(api: Api):
+async def test_a_crd_whose_status_cannot_be_written_does_not_delay_others(api: Api):
     rule = {
         "apiGroups": ["apiextensions.k8s.io"], "apiVersions": ["v1"], "operations": ["UPDATE"],
         "resources": ["customresourcedefinitions/status"], "resourceNames": ["apples.ex.io"],
@@ -621,6 +621,6 @@ async def test_a_definition_whose_status_cannot_be_written_does_not_delay_others
     await api.create(f"{group}/validatingadmissionpolicies", {"metadata": {"name": "p"}, "spec": policy})
     binding = {"metadata": {"name": "b"}, "spec": {"policyName": "p", "validationActions": ["Deny"]}}
     await api.create(f"{group}/validatingadmissionpolicybindings", binding)
-    await api.create(CRDS, definition(plural="apples"))
+    await api.create(CRDS, make_crd(plural="apples"))
     async with asyncio.timeout(WAIT_S):
-        await api.declare(definition())
+        await api.declare(make_crd())

@@ -11,7 +11,7 @@ import pytest
 from apiserver.client import Client, HttpTransport
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
-from apiserver.server.fault_injection import Faults, Journal, Traffic
+from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, RequestLog
 from kvcluster import AsyncCluster
 from tests.apiserver.servers import running
 from tests.clocks import ManualTimerClock
@@ -28,20 +28,20 @@ async def server(clock: ManualTimerClock) -> AsyncIterator[ApiServer]:
 
 
 @pytest.fixture
-async def traffic(server: ApiServer, clock: ManualTimerClock) -> AsyncIterator[Traffic]:
-    traffic = Traffic(server, clock)
-    yield traffic
-    traffic.detach()
+async def injector(server: ApiServer, clock: ManualTimerClock) -> AsyncIterator[ApiFaultInjector]:
+    injector = ApiFaultInjector(server, clock)
+    yield injector
+    injector.detach()
 
 
 @pytest.fixture
-def faults(traffic: Traffic) -> Faults:
-    return traffic.faults
+def faults(injector: ApiFaultInjector) -> ApiFaults:
+    return injector.faults
 
 
 @pytest.fixture
-def requests(traffic: Traffic) -> Journal:
-    return traffic.requests
+def requests(injector: ApiFaultInjector) -> RequestLog:
+    return injector.requests
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ from multidict import CIMultiDict
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Pipeline, Request, Response, Serve
-from apiserver.server.http.connections import Connection
-from apiserver.server.storage import Lines
+from apiserver.server.http.connections import HttpConnection
+from apiserver.server.storage import EncodedLines
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, open_wire, until
 from tests.waiting import WAIT_S
 
@@ -37,7 +37,7 @@ async def test_a_request_can_arrive_byte_by_byte(http, wire):
     assert headers["date"].endswith("GMT")
 
 
-async def test_pipelined_requests_are_answered_in_order(http, wire):
+async def test_pipelined_requests_are_served_in_order(http, wire):
     first, *others = (f"GET {path} HTTP/1.1\r\n{HEADERS}\r\n" for path in ("/healthz", "/nope", "/version"))
     wire.send(first + "\r\n\r\n" + "".join(others))  # RFC 9112, 2.2: empty lines before a request are ignored
     assert [(await wire.response())[0] for _ in range(3)] == [200, 404, 200]
@@ -65,7 +65,7 @@ async def test_chunked_bodies_are_accepted(http, wire):
     assert (await wire.response())[0] == 201
 
 
-async def test_expect_100_continue_is_answered(http, wire):
+async def test_expect_100_continue_is_served(http, wire):
     body = json.dumps({"metadata": {"name": "expected"}})
     wire.send(f"POST {CONFIGMAPS} HTTP/1.1\r\n{HEADERS}Expect: 100-continue\r\nContent-Length: {len(body)}\r\n\r\n")
     assert await wire.reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -289,11 +289,11 @@ async def test_a_stream_is_closed_if_the_client_has_left_before_it_begins(http):
         def close(self) -> None:
             self.closed.set()
 
-    forwarding, may_answer = asyncio.Event(), asyncio.Event()
+    forwarding, may_respond = asyncio.Event(), asyncio.Event()
 
     async def forward(request: Request, serve: Serve) -> Response:
         forwarding.set()
-        await may_answer.wait()
+        await may_respond.wait()
         return Response(200, {}, stream=Stream())  # type: ignore[arg-type]
 
     pipeline = Pipeline(http.server.registry, "h", AsyncMock(), AsyncMock(), handlers={}, extension=forward)
@@ -302,7 +302,7 @@ async def test_a_stream_is_closed_if_the_client_has_left_before_it_begins(http):
     await forwarding.wait()
     request.cancel()
     await asyncio.wait({request})
-    may_answer.set()
+    may_respond.set()
     async with asyncio.timeout(WAIT_S):
         await Stream.closed.wait()
 
@@ -311,21 +311,21 @@ async def test_a_response_is_freed_at_once_when_its_client_hangs_up(http):
     """Lists can have 100 MB. The garbage collector comes late, because it counts objects and not their bytes."""
 
     class Stream:
-        async def initial(self) -> AsyncIterator[Lines]:
+        async def initial(self) -> AsyncIterator[EncodedLines]:
             while True:
-                yield Lines(0, b"x" * 1_000_000, 1)
+                yield EncodedLines(0, b"x" * 1_000_000, 1)
 
         def close(self) -> None:
             pass
 
     streams = weakref.WeakSet[Stream]()
 
-    async def answer(request: Request, serve: Serve) -> Response:
+    async def intercept(request: Request, serve: Serve) -> Response:
         stream = Stream()
         streams.add(stream)
         return Response(200, {}, stream=stream)  # type: ignore[arg-type]
 
-    http.server.interceptor = answer
+    http.server.interceptor = intercept
     client = await open_wire(http.server)
     client.writer.transport.pause_reading()
     client.send(f"GET {CONFIGMAPS} HTTP/1.1\r\n{HEADERS}\r\n")
@@ -342,7 +342,7 @@ async def test_closed_connections_are_freed_at_once(http):
     """The garbage collector does not visit old objects, so those in reference cycles would stay until the server stops."""
 
     def count() -> int:
-        return sum(type(each) is Connection for each in gc.get_objects())
+        return sum(type(each) is HttpConnection for each in gc.get_objects())
 
     gc.collect()
     gc.disable()

@@ -1,7 +1,7 @@
 """All operations with each kind: create, read as JSON, protobuf and table, update, patch, apply, delete.
 
 Writing back what was read must not change the resourceVersion, in any format. Otherwise controllers that do so would wake each
-other for ever. The objects are the minimal ones of tests/apiserver/objects/kinds (golden_defaults.json).
+other forever. The objects are the minimal ones of tests/apiserver/objects/kinds (golden_defaults.json).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Responses equal those of a real kube-apiserver 1.36.2: status, reason, message, causes, object and warnings.
 
-testdata/golden_answers.json contains the recorded requests and responses. They are replayed in the same order.
+testdata/golden_responses.json contains the recorded requests and responses. They are replayed in the same order.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from pathlib import Path
 from tests.apiserver.server.http.conftest import TABLE
 from tests.apiserver.server.http.recordings import differences, normalize
 
-RECORDED = json.loads((Path(__file__).parent / "testdata/golden_answers.json").read_text())["interactions"]
+RECORDED = json.loads((Path(__file__).parent / "testdata/golden_responses.json").read_text())["interactions"]
 
 CONTROLLERS = {".metadata.annotations", ".status"}  # written by the controllers of the recorded server
 EXPECTED_DIFFERENCES: dict[str, set[str]] = {

@@ -1,6 +1,6 @@
-"""Answers to 1,501 valid and invalid objects equal those of a real kube-apiserver 1.36.2: errors, warnings and objects.
+"""Responses to 1,501 valid and invalid objects equal those of a real kube-apiserver 1.36.2: errors, warnings and objects.
 
-testdata/golden_requests.jsonl.gz has one request a line: [method, path, body, status, warnings, answer]. They are dry runs, so
+testdata/golden_requests.jsonl.gz has one request a line: [method, path, body, status, warnings, result]. They are dry runs, so
 their order does not matter. `zcat` shows them.
 """
 
@@ -26,7 +26,7 @@ ACCEPTED = {
     "985-986": "1.37 has a new field",
     "1069-1070": "no controller removes the finalizer of a VolumeAttributesClass",
 }
-"""{numbers of requests: why their answers may differ}"""
+"""{numbers of requests: why their responses may differ}"""
 
 EXISTING = (
     ("/api/v1/namespaces", {"metadata": {"name": "d1"}}),
@@ -49,7 +49,7 @@ def numbers(text: str) -> Iterator[int]:
         yield from range(int(first), int(last or first) + 1)
 
 
-async def test_answers_to_recorded_requests_equal_those_of_kube_apiserver(http):
+async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(http):
     for path, obj in EXISTING:
         await http.call("POST", path, obj)
     accepted = {number for text in ACCEPTED for number in numbers(text)}
@@ -65,4 +65,4 @@ async def test_answers_to_recorded_requests_equal_those_of_kube_apiserver(http):
             if number not in accepted:
                 wrong.append(f"{number}: {method} {path} {found[:3]}")
     assert not wrong, "\n".join(wrong)
-    assert sorted(accepted - different) == [], "these answers do not differ: remove them from ACCEPTED"
+    assert sorted(accepted - different) == [], "these responses do not differ: remove them from ACCEPTED"

@@ -19,7 +19,7 @@ from tests.apiserver.server.storage.conftest import FaultyKv
 def request(
     method: str = "GET", path: str = CONFIGMAPS, query: dict[str, str] | None = None, user: User | None = None
 ) -> Request:
-    return Request(method, path, query or {}, {}, b"", user or User("somebody"))
+    return Request(method, path, query or {}, {}, b"", user or User("alice"))
 
 
 def test_reads_and_writes_have_separate_limits():

@@ -255,7 +255,7 @@ async def test_a_watch_from_a_compacted_revision_gets_410_in_protobuf(http):
     assert decode_object("meta.v1.Status", body)["code"] == 410
 
 
-async def test_custom_resource_definitions_in_protobuf(http):
+async def test_custom_resource_crds_in_protobuf(http):
     """The Go client of apiextensions sends them so."""
     props = {"size": {"type": "integer", "minimum": 0}, "any": {"x-kubernetes-preserve-unknown-fields": True}}
     schema = {
@@ -263,7 +263,7 @@ async def test_custom_resource_definitions_in_protobuf(http):
         "properties": {"spec": {"type": "object", "properties": props}, "map": {"additionalProperties": True, "type": "object"}},
     }  # fmt: skip
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
-    definition = {
+    crd = {
         "kind": "CustomResourceDefinition",
         "apiVersion": "apiextensions.k8s.io/v1",
         "metadata": {"name": "hats.example.com"},
@@ -274,7 +274,7 @@ async def test_custom_resource_definitions_in_protobuf(http):
             "versions": [version],
         },
     }
-    body = encode_object("apiextensions.v1.CustomResourceDefinition", definition)
+    body = encode_object("apiextensions.v1.CustomResourceDefinition", crd)
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
     status, response, _ = await raw(http, "POST", path, body, Content_Type=PROTOBUF, Accept=PROTOBUF)
     assert status == 201

@@ -1,4 +1,4 @@
-"""A server without authentication rejects requests that web pages of other hosts make in a browser."""
+"""A server without authentication rejects cross-origin requests from browsers."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ def test_hosts_that_clients_use_are_accepted(host):
 @pytest.mark.parametrize(
     "origin", ["http://localhost:8001", "http://127.0.0.1:8001", "http://[::1]:1", "https://a.localhost"]
 )
-def test_pages_from_this_machine_are_accepted(origin):
+def test_pages_from_localhost_are_accepted(origin):
     check_origin({"host": "127.0.0.1:6443", "origin": origin})
 
 
 @pytest.mark.parametrize(
     "headers",
     [
-        {"sec-fetch-site": "cross-site", "sec-fetch-dest": "document"},  # somebody has clicked a link
+        {"sec-fetch-site": "cross-site", "sec-fetch-dest": "document"},  # the user has clicked a link
         {"sec-fetch-site": "same-origin", "sec-fetch-dest": "script"},
         {"sec-fetch-site": "none", "sec-fetch-dest": "document"},
     ],

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 import yaml
 
-from apiserver.server.storage.pages import Position, encode_continue
+from apiserver.server.storage.pagination import ListPosition, encode_continue
 from tests.apiserver.server.http.conftest import CONFIGMAPS
 
 WATCH_LIST = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
@@ -55,7 +55,7 @@ async def test_get_accepts_a_minimum_version(http, revisions):
 async def test_a_future_version_gets_504_after_a_delay(http, revisions, monkeypatch):
     monkeypatch.setattr("apiserver.server.storage.watch_cache.WAIT_S", 0.02)
     exact = f"{CONFIGMAPS}?resourceVersion={10**9}&resourceVersionMatch=Exact"
-    next_page = f"{CONFIGMAPS}?continue={encode_continue(Position(10**9, 'a'))}"
+    next_page = f"{CONFIGMAPS}?continue={encode_continue(ListPosition(10**9, 'a'))}"
     for path in (f"{CONFIGMAPS}?resourceVersion={10**9}", f"{CONFIGMAPS}/a?resourceVersion={10**9}", exact, next_page):
         status, error, headers = await http.call("GET", path)
         assert (status, error["reason"], headers["Retry-After"]) == (504, "Timeout", "1")

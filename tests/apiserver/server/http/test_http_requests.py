@@ -35,7 +35,7 @@ async def test_lists_as_a_table_or_only_with_metadata(http):
 
 
 async def test_all_discovered_resources_can_be_listed_and_watched(http):
-    """Otherwise, the garbage collector of kube-controller-manager would wait for them for ever."""
+    """Otherwise, the garbage collector of kube-controller-manager would wait for them forever."""
     paths = ["/api/v1"]
     _, groups, _ = await http.call("GET", "/apis")
     paths += [f"/apis/{version['groupVersion']}" for group in groups["groups"] for version in group["versions"]]
@@ -196,11 +196,11 @@ async def test_certificate_requests_are_approved_only_by_subresource(http):
     pem = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K"
     body = {
         "metadata": {"name": "x"},
-        "spec": {"request": pem, "signerName": "example.com/s", "usages": ["client auth"], "username": "somebody else"},
+        "spec": {"request": pem, "signerName": "example.com/s", "usages": ["client auth"], "username": "another user"},
     }
     status, created, _ = await http.call("POST", requests, body)
     assert status == 201, created
-    assert created["spec"].get("username") != "somebody else", "clients must not choose the user"
+    assert created["spec"].get("username") != "another user", "clients must not choose the user"
     created["status"] = {"conditions": [{"type": "Approved", "status": "True", "reason": "R", "message": "m"}]}
     status, rejected, _ = await http.call("PUT", f"{requests}/x/status", created)
     assert status == 422

@@ -375,7 +375,7 @@ async def test_fields_are_in_kubernetes_order(api):
     assert list(changed["metadata"]["managedFields"][0]["fieldsV1"]["f:data"]) == [".", "f:a", "f:b", "f:c"]
 
 
-async def test_the_names_of_a_definition_always_exist(api):
+async def test_the_names_of_a_crd_always_exist(api):
     """So they have no owner themselves: the field is no pointer in Go."""
     names = {"plural": "widgets", "kind": "Widget"}
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}

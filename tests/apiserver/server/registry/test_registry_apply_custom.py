@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.apiserver.server.customresources.conftest import CRDS, WIDGETS, definition, version
+from tests.apiserver.server.customresources.conftest import CRDS, WIDGETS, make_crd, version
 from tests.apiserver.server.registry.conftest import MERGE, owners
 
 PORT = {
@@ -48,7 +48,7 @@ SPEC = {
     },
 }
 STATUS = {"type": "object", "properties": {"replicas": {"type": "integer"}}}
-DEFINITION = definition(
+CRD = make_crd(
     version(
         schema={"openAPIV3Schema": {"type": "object", "properties": {"spec": SPEC, "status": STATUS}}},
         subresources={
@@ -62,7 +62,7 @@ DEFINITION = definition(
 @pytest.fixture
 async def widgets(api):
     """The client, as soon as the server serves the custom resource Widget."""
-    await api.ok("POST", CRDS, DEFINITION)
+    await api.ok("POST", CRDS, CRD)
     while True:
         if (await api.call("GET", WIDGETS))[0] == 200:
             return api

@@ -66,8 +66,8 @@ async def test_finalizers_delay_the_deletion(api):
 )
 async def test_propagation_policies_become_finalizers(api, query, finalizers):
     await api.ok("POST", CONFIGMAPS, configmap())
-    answered = await api.ok("DELETE", f"{CONFIGMAPS}/c?{query}")
-    assert answered.get("metadata", {}).get("finalizers") == finalizers
+    response = await api.ok("DELETE", f"{CONFIGMAPS}/c?{query}")
+    assert response.get("metadata", {}).get("finalizers") == finalizers
 
 
 async def test_a_later_propagation_policy_replaces_the_first(api):

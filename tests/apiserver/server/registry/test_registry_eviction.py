@@ -1,4 +1,4 @@
-"""Evictions and disruption budgets."""
+"""Evictions and PodDisruptionBudgets."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import BUILTIN, Catalog
 from apiserver.objects.kinds import catalog as builtin
-from apiserver.objects.kinds.resource import Hub
+from apiserver.objects.kinds.resource import HubConversion
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 
@@ -36,7 +36,7 @@ def quiet(obj: dict[str, Any]) -> dict[str, Any]:
     return {**obj, "apiVersion": "v1", "data": data}
 
 
-LOUD = replace(CONFIG_MAPS, group="loud", hub=Hub(CONFIG_MAPS, quiet, loud))
+LOUD = replace(CONFIG_MAPS, group="loud", hub=HubConversion(CONFIG_MAPS, quiet, loud))
 NAME = "loud/v1/configmaps"
 
 

@@ -1,4 +1,4 @@
-"""A store with faults on request, objects for it, and a watcher that records its events."""
+"""A store with fault injection, objects for it, and a watcher that records its events."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.storage import Lines, ObjectStore, StoreWatch, Subscriber, WatchCache, encode_value
+from apiserver.server.storage import EncodedLines, ObjectStore, StoreWatch, Subscriber, WatchCache, encode_value
 from kvcluster import AsyncCluster
 from kvcluster.client import Watcher
 from kvcluster.errors import CompactedError
@@ -49,7 +49,7 @@ class LosableWatcher:
 
 
 class FaultyKv:
-    """A client of the store. calls: the names of the called methods. watchers: all watches. version: that of the store's program.
+    """A client of the store. calls: the names of the called methods. watchers: all watches. version: the store's version.
 
     before: functions that run before the next call of a method, by its name. They may write, wait or raise.
     """
@@ -94,7 +94,7 @@ class Recorder:
     def __init__(self, subscriber: Subscriber, capacity: int = 1_000_000, attached: bool = True) -> None:
         self.subscriber = subscriber
         self.lines: list[bytes] = []
-        self.pieces: list[Lines] = []
+        self.pieces: list[EncodedLines] = []
         self.has_ended = False
         self.error: StatusError | None = None
         self._capacity = capacity
@@ -102,7 +102,7 @@ class Recorder:
         if attached:
             subscriber.attach(self.deliver, self.end)
 
-    def deliver(self, lines: Lines) -> bool:
+    def deliver(self, lines: EncodedLines) -> bool:
         if len(self.lines) + lines.count > self._capacity:
             return False
         assert lines.data.count(b"\n") == lines.count

@@ -12,7 +12,7 @@ from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from apiserver.server.storage import compaction
-from apiserver.server.storage.pages import SharedParts
+from apiserver.server.storage.pagination import SharedChunks
 from kvcluster import AsyncCluster
 from kvcluster.encoding.packed import GROUP
 from tests.apiserver.servers import running
@@ -34,7 +34,7 @@ def count_deleted() -> int:
 
 def count_lists() -> int:
     """The complete lists that the API server keeps, with up to 32 MB of encoded parts each."""
-    return sum(type(each) is SharedParts for each in gc.get_objects())
+    return sum(type(each) is SharedChunks for each in gc.get_objects())
 
 
 async def pass_intervals(
@@ -66,7 +66,7 @@ async def pass_intervals(
 
 
 async def test_deleted_objects_and_lists_are_freed_after_two_intervals():
-    """They were kept until newer objects of 16 MB had replaced them: in a quiet cluster for ever."""
+    """They were kept until newer objects of 16 MB had replaced them: in a quiet cluster forever."""
     others = count_lists()  # of servers in earlier tests
     async with AsyncCluster(members=1) as store:
         kv = store.client()

@@ -7,7 +7,7 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from apiserver.server.storage.interning import copy_parts
+from apiserver.server.storage.interning import interned_copy
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(-5, 5) | st.floats(0, 2) | st.sampled_from(["", "a", "b" * 300]),
@@ -21,7 +21,7 @@ def pod(name: str) -> dict:
 
 
 def test_equal_parts_become_the_same_object():
-    one, other = copy_parts(pod("one")), copy_parts(pod("other"))
+    one, other = interned_copy(pod("one")), interned_copy(pod("other"))
     assert one["spec"]["tolerations"] is other["spec"]["tolerations"]
     assert (one, other) == (pod("one"), pod("other"))
 
@@ -32,7 +32,7 @@ def test_a_copy_has_equal_values_and_no_part_of_the_original(changes: list[dict]
     original = copy = None
     for change in changes:
         obj = {**obj, **change}  # shares the other fields with the version before
-        original, copy = obj, copy_parts(obj, copy, original)
+        original, copy = obj, interned_copy(obj, copy, original)
         assert repr(copy) == repr(obj)  # repr, because 1 == 1.0 == True in Python, but not in JSON
         assert not _parts(copy) & _parts(obj)
 
@@ -47,15 +47,15 @@ def _parts(value: object) -> set[int]:
 
 def test_unchanged_parts_are_those_of_the_version_before():
     old = pod("one")
-    former = copy_parts(old)
-    copy = copy_parts({**old, "status": {"phase": "Running"}}, former, old)
+    former = interned_copy(old)
+    copy = interned_copy({**old, "status": {"phase": "Running"}}, former, old)
     assert copy["spec"] is former["spec"] and copy["status"] == {"phase": "Running"}
 
 
 def test_remembered_parts_do_not_keep_the_buffers_of_the_encoder():
     before = _resident_pages()
     for number in range(5000):
-        copy_parts({"status": {"podIPs": [{"ip": f"10.0.{number // 256}.{number % 256}"}]}})
+        interned_copy({"status": {"podIPs": [{"ip": f"10.0.{number // 256}.{number % 256}"}]}})
     assert _resident_pages() - before < 2500, "each part keeps a whole buffer: a page of 4 KB"
 
 

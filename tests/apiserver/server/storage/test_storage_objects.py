@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
-from apiserver.server.storage import Position, Stored, decode_continue, encode_value
-from apiserver.server.storage.pages import encode_continue
+from apiserver.server.storage import ListPosition, Stored, decode_continue, encode_value
+from apiserver.server.storage.pagination import encode_continue
 from tests.apiserver.server.storage.conftest import thing, value
 
 
@@ -112,7 +112,7 @@ async def test_an_expired_token_comes_with_a_token_to_continue(kv, store):
 @pytest.mark.parametrize(
     "token",
     ["x", "%%%", "e30", "bnVsbA", "W10", "eyJ2IjoxfQ", "ä", "a" * 5000]
-    + [encode_continue(Position(2**63, "a")), encode_continue(Position(True, "a"))],
+    + [encode_continue(ListPosition(2**63, "a")), encode_continue(ListPosition(True, "a"))],
 )
 def test_invalid_tokens_are_rejected(token: str):
     with pytest.raises(StatusError) as error:
@@ -126,7 +126,7 @@ KEYS = st.lists(TEXTS.filter(lambda part: part not in ("", ".", "..") and "/" no
 
 @given(st.integers(1, 2**63 - 1) | st.just(-1), KEYS.map("/".join))
 def test_tokens_can_be_decoded_again(revision: int, start: str):
-    assert decode_continue(encode_continue(Position(revision, start))) == Position(revision, start)
+    assert decode_continue(encode_continue(ListPosition(revision, start))) == ListPosition(revision, start)
 
 
 JSON = st.recursive(

@@ -18,7 +18,7 @@ def names(page) -> list[str]:
 
 
 async def test_reads_see_all_writes_acknowledged_before(store, cache):
-    """The cache answers, so the read waits until the watch has delivered the write."""
+    """The cache serves the read, so it waits until the watch has delivered the write."""
     for number in range(20):
         created = await store.create("ns", f"n{number:02}", value("n"))
         found = await cache.read("ns", f"n{number:02}")
@@ -160,7 +160,7 @@ async def test_an_exact_revision_reads_the_past(kv, store, cache):
 
 @pytest.mark.parametrize("is_changed", [False, True])
 async def test_all_pages_show_the_same_revision(kv, store, cache, is_changed: bool):
-    """The cache answers as long as nothing changes. After a change, the history of the store is read."""
+    """The cache serves reads as long as nothing changes. After a change, the history of the store is read."""
     for number in range(7):
         await store.create("ns", f"n{number}", value("n"))
     await store.create("other", "x", value("x"))
@@ -309,7 +309,7 @@ async def test_a_list_is_built_once_until_something_changes(store, cache):
     assert names(third) == ["a"] and third.items[0].obj["x"] == 1
 
 
-async def test_reads_that_wait_for_the_store_are_answered_when_its_watch_is_restarted(kv, store_watch, cache):
+async def test_reads_that_wait_for_the_store_are_served_when_its_watch_is_restarted(kv, store_watch, cache):
     asked, go_on = asyncio.Event(), asyncio.Event()
 
     async def hold() -> None:

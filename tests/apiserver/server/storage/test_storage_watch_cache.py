@@ -10,7 +10,7 @@ import orjson
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.storage import JsonRender, Stored, Trigger, WatchCache, WatchLimits
+from apiserver.server.storage import JsonRender, Stored, Trigger, WatchCache, WatchCacheLimits
 from tests.apiserver.server.storage.conftest import Recorder, value
 from tests.waiting import WAIT_S
 
@@ -180,8 +180,8 @@ async def test_pages_of_the_cache_equal_those_of_the_store(store, cache):
         assert [each.encoded for each in found.items] == [each.encoded for each in expected.items]
 
 
-@pytest.mark.parametrize("limits", [WatchLimits(ring=3), WatchLimits(ring_bytes=3 * 300)])
-async def test_a_watch_from_a_forgotten_revision_gets_410(store, store_watch, limits: WatchLimits):
+@pytest.mark.parametrize("limits", [WatchCacheLimits(ring=3), WatchCacheLimits(ring_bytes=3 * 300)])
+async def test_a_watch_from_a_forgotten_revision_gets_410(store, store_watch, limits: WatchCacheLimits):
     cache = WatchCache(store, store_watch, limits)
     await cache.start()
     created = [await store.create("ns", "a", value("a"))]
@@ -219,8 +219,8 @@ async def test_a_slow_watcher_is_ended_without_delaying_others(store, cache):
     assert cache.watches.count() == 1
 
 
-@pytest.mark.parametrize("limits", [WatchLimits(queue=3), WatchLimits(queue_bytes=500)])
-async def test_the_queue_of_a_watcher_that_does_not_read_yet_is_limited(store, store_watch, limits: WatchLimits):
+@pytest.mark.parametrize("limits", [WatchCacheLimits(queue=3), WatchCacheLimits(queue_bytes=500)])
+async def test_the_queue_of_a_watcher_that_does_not_read_yet_is_limited(store, store_watch, limits: WatchCacheLimits):
     """Sending the existing objects may take minutes. The changes that happen meanwhile wait in a queue."""
     cache = WatchCache(store, store_watch, limits)
     await cache.start()
@@ -276,7 +276,7 @@ async def test_changes_during_the_first_list_are_delivered_once(kv, store, store
 
 
 async def test_values_that_are_not_objects_are_skipped(kv, store, store_watch):
-    """Other programs may write to the store. Lists still succeed, and watches continue."""
+    """Other clients may write to the store. Lists still succeed, and watches continue."""
     for name in ("binary", "later"):
         await kv.put(store.key("ns", name), b"k8s\x00\x0a\x02v1")
     cache = WatchCache(store, store_watch)
@@ -388,7 +388,7 @@ async def test_an_object_that_one_watch_cannot_show_ends_only_that_watch(store, 
 
 async def test_a_watcher_that_missed_more_than_it_can_be_sent_has_to_list_again(store, store_watch):
     """Otherwise it would come back with the same revision, and miss even more."""
-    cache = WatchCache(store, store_watch, WatchLimits(queue_bytes=500))
+    cache = WatchCache(store, store_watch, WatchCacheLimits(queue_bytes=500))
     await cache.start()
     revisions = [(await store.create("ns", f"a{number}", value("a", filler="x" * 100))).revision for number in range(6)]
     await watch_all(cache, revisions[-2]).next(1)

@@ -1,4 +1,4 @@
-"""Servers on this machine, and a kubelet that forwards connections to a pod to them."""
+"""Servers on this host, and a kubelet that forwards connections to a pod to them."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from aiohttp import web
 from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.streaming import KubeletServer, serve_ports
 from apiserver.protocols.kubelet_socket import KubeletSocket
-from kvcluster.security.pki import Pair, issue_serving, make_authority
+from kvcluster.security.pki import KeyPair, issue_serving, make_authority
 
 NAME = "web.shop.svc"
 
 
 @pytest.fixture(scope="session")
-def authority() -> Pair:
+def authority() -> KeyPair:
     return make_authority()
 
 
 @pytest.fixture
-async def serve(authority: Pair, tmp_path) -> AsyncIterator[Callable[..., Awaitable[str]]]:
+async def serve(authority: KeyPair, tmp_path) -> AsyncIterator[Callable[..., Awaitable[str]]]:
     """`await serve(handler, scheme)` starts a server and returns its URL. Its certificate for https is issued to NAME."""
     listeners, servers = [], []
 
@@ -46,7 +46,7 @@ async def serve(authority: Pair, tmp_path) -> AsyncIterator[Callable[..., Awaita
 
 
 class _Pods:
-    """Connects port N of the pod "web" to port N of this machine."""
+    """Connects port N of the pod "web" to port N of this host."""
 
     async def forward_ports(self, request: web.BaseRequest, pod: str) -> web.StreamResponse:
         if pod != "web":

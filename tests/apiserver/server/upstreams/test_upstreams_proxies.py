@@ -23,7 +23,7 @@ GREEDY = (
     "Access-Control-Allow-Origin", "Alt-Svc", "Clear-Site-Data", "Reporting-Endpoints", "Service-Worker-Allowed", "Set-Cookie",
     "Strict-Transport-Security", "WWW-Authenticate",
 )  # fmt: skip
-"""Headers with which an answer changes what browsers do with all others of the same server."""
+"""Headers with which a response changes what browsers do with all others of the same server."""
 APP = """<title>waits</title><script type="module">
 import { name } from './app.js'
 const results = [name]
@@ -132,7 +132,7 @@ async def test_links_and_redirects_are_rewritten_to_the_proxy(send: Send):
     assert page == f'<a href="{prefix}/next">next</a> <a href="//other/x">other</a>'
 
 
-async def test_an_answer_changes_nothing_for_other_answers(send: Send):
+async def test_a_response_changes_nothing_for_other_responses(send: Send):
     _, headers, _ = await send(f"{PODS}/web/proxy/greedy")
     assert not set(GREEDY) & set(headers)
     assert headers["Content-Security-Policy"].startswith("sandbox ")
@@ -143,8 +143,8 @@ async def test_a_page_from_a_pod_reaches_only_its_pod(send: Send, api):
     """In a browser, which gives all pages below the server's address one origin."""
     playwright = pytest.importorskip("playwright.async_api")
     chromium = shutil.which("chromium") or pytest.skip("chromium is missing: apt-get install chromium")
-    async with playwright.async_playwright() as programs:
-        browser = await programs.chromium.launch(executable_path=chromium)
+    async with playwright.async_playwright() as browsers:
+        browser = await browsers.chromium.launch(executable_path=chromium)
         page = await browser.new_page()
         await page.goto(f"{api.url}{PODS}/web/proxy/app")
         await page.wait_for_function("document.title != 'waits'", timeout=1000 * WAIT_S)
@@ -171,7 +171,7 @@ async def test_the_status_of_a_pod_cannot_disguise_an_address_of_the_host(client
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1", "169.254.169.254"])
-async def test_the_status_of_a_pod_does_not_lead_to_programs_of_this_machine(send: Send, client, address):
+async def test_the_status_of_a_pod_does_not_lead_to_processes_on_the_host(send: Send, client, address):
     """A pod whose node has no kubelet is reached directly."""
     pod = {"metadata": {"name": "loose", "namespace": "shop"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
     await client.create("pods", pod)

@@ -12,7 +12,7 @@ import pytest
 from apiserver.client import Client, Informer, ServerUnreachableError, WatchStream
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
-from apiserver.server.fault_injection import Faults, Journal, Traffic
+from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, RequestLog
 from tests.apiserver.server.fault_injection.conftest import config_map
 from tests.clocks import ManualTimerClock
 
@@ -44,7 +44,7 @@ async def watch(client: Client) -> AsyncIterator[Callable[..., Any]]:
         await stream.close()
 
 
-async def test_a_dropped_watch_reports_an_unreachable_server(client: Client, faults: Faults, watch: Any):
+async def test_a_dropped_watch_reports_an_unreachable_server(client: Client, faults: ApiFaults, watch: Any):
     watching = await watch()
     await client.create(CONFIG_MAPS, config_map("a"))
     assert await watching.next() == "a"
@@ -53,7 +53,7 @@ async def test_a_dropped_watch_reports_an_unreachable_server(client: Client, fau
         await watching.next()
 
 
-async def test_a_watch_in_the_process_of_the_server_can_be_dropped(server: ApiServer, faults: Faults, watch: Any):
+async def test_a_watch_in_the_process_of_the_server_can_be_dropped(server: ApiServer, faults: ApiFaults, watch: Any):
     watching = await watch(Client(server.in_process_transport()))
     waiting = asyncio.create_task(watching.next())
     await asyncio.sleep(0)
@@ -62,7 +62,7 @@ async def test_a_watch_in_the_process_of_the_server_can_be_dropped(server: ApiSe
         await waiting
 
 
-async def test_only_the_selected_watches_are_dropped(client: Client, connect: Any, faults: Faults, watch: Any):
+async def test_only_the_selected_watches_are_dropped(client: Client, connect: Any, faults: ApiFaults, watch: Any):
     mine, other = await watch(), await watch(connect("other/1.0"))
     in_shop = await watch(namespace="shop")
     assert faults.drop_watches(user_agent="other").hits == 1
@@ -75,7 +75,7 @@ async def test_only_the_selected_watches_are_dropped(client: Client, connect: An
     assert await mine.next() == "a"
 
 
-async def test_expired_watches_receive_an_error_event(client: Client, faults: Faults, watch: Any):
+async def test_expired_watches_receive_an_error_event(client: Client, faults: ApiFaults, watch: Any):
     watching = await watch()
     assert (await faults.expire_watches()).hits == 1
     with pytest.raises(StatusError, match="The resourceVersion for the provided watch is too old") as ended:
@@ -83,7 +83,7 @@ async def test_expired_watches_receive_an_error_event(client: Client, faults: Fa
     assert (ended.value.code, ended.value.reason) == (410, "Expired")
 
 
-async def test_older_versions_stay_expired_until_the_rule_ends(client: Client, faults: Faults, watch: Any):
+async def test_older_versions_stay_expired_until_the_rule_ends(client: Client, faults: ApiFaults, watch: Any):
     old = (await client.list(CONFIG_MAPS))["metadata"]["resourceVersion"]
     rule = await faults.expire_watches()
     with pytest.raises(StatusError, match=f"too old resource version: {old} ") as rejected:
@@ -97,7 +97,7 @@ async def test_older_versions_stay_expired_until_the_rule_ends(client: Client, f
 
 
 async def test_an_informer_recovers_from_expired_and_dropped_watches(
-    client: Client, faults: Faults, clock: ManualTimerClock, eventually: Any
+    client: Client, faults: ApiFaults, clock: ManualTimerClock, eventually: Any
 ):
     informer = Informer(client, CONFIG_MAPS, clock=clock)
     running = asyncio.create_task(informer.run())
@@ -111,7 +111,7 @@ async def test_an_informer_recovers_from_expired_and_dropped_watches(
     running.cancel()
 
 
-async def test_the_kubernetes_package_raises_410(server: ApiServer, traffic: Traffic):
+async def test_the_kubernetes_package_raises_410(server: ApiServer, injector: ApiFaultInjector):
     """It first repeats the watch from the same version, which has expired too."""
     configuration = kubernetes.client.Configuration(host=server.url)
 
@@ -129,12 +129,12 @@ async def test_the_kubernetes_package_raises_410(server: ApiServer, traffic: Tra
         return 0
 
     watching = asyncio.create_task(asyncio.to_thread(watch))
-    await traffic.requests.wait(verb="watch")
-    await traffic.faults.expire_watches()
+    await injector.requests.wait(verb="watch")
+    await injector.faults.expire_watches()
     assert await watching == 410
 
 
-async def test_held_events_are_delivered_in_order_when_the_rule_ends(client: Client, faults: Faults, watch: Any):
+async def test_held_events_are_delivered_in_order_when_the_rule_ends(client: Client, faults: ApiFaults, watch: Any):
     before = await watch()
     with faults.hold_events(resource=CONFIG_MAPS) as rule:
         for name in ("a", "b"):
@@ -150,7 +150,7 @@ async def test_held_events_are_delivered_in_order_when_the_rule_ends(client: Cli
     assert [await since.next(), await since.next()] == ["c", "d"]
 
 
-async def test_events_are_delayed_by_the_clock(client: Client, faults: Faults, clock: ManualTimerClock, watch: Any):
+async def test_events_are_delayed_by_the_clock(client: Client, faults: ApiFaults, clock: ManualTimerClock, watch: Any):
     watching = await watch()
     rule = faults.delay_watches(60)
     await client.create(CONFIG_MAPS, config_map("a"))
@@ -168,23 +168,23 @@ async def test_events_are_delayed_by_the_clock(client: Client, faults: Faults, c
     assert await waiting == "b"
 
 
-async def test_a_watch_continues_after_detach(client: Client, traffic: Traffic, watch: Any):
+async def test_a_watch_continues_after_detach(client: Client, injector: ApiFaultInjector, watch: Any):
     watching = await watch()
-    traffic.faults.hold_events()
+    injector.faults.hold_events()
     await client.create(CONFIG_MAPS, config_map("a"))
-    traffic.detach()
+    injector.detach()
     await client.create(CONFIG_MAPS, config_map("b"))
     assert [await watching.next(), await watching.next()] == ["a", "b"]
 
 
-async def test_a_watch_of_one_object_can_be_selected_by_name(watch: Any, faults: Faults, requests: Journal):
+async def test_a_watch_of_one_object_can_be_selected_by_name(watch: Any, faults: ApiFaults, requests: RequestLog):
     await watch(field_selector="metadata.name=a")
     await watch(field_selector="metadata.name=b")
     assert requests.count(verb="watch", name="a") == 1
     assert faults.drop_watches(name="a").hits == 1
 
 
-async def test_the_journal_contains_the_faults_of_a_watch(watch: Any, faults: Faults, requests: Journal):
+async def test_the_request_log_contains_the_faults_of_a_watch(watch: Any, faults: ApiFaults, requests: RequestLog):
     await watch()
     with faults.hold_events():
         faults.drop_watches()

@@ -1,10 +1,10 @@
-"""What `kubeadm join` reads when a machine joins: where the cluster is, how its kubelet is configured, and the rights for it.
+"""The objects that `kubeadm join` needs: cluster-info, the kubelet configuration, and the RBAC rules for them.
 
     cluster-info, in kube-public    the address and the CA; everybody may read it, and tokens sign it
     kubeadm-config, kubelet-config  read with a bootstrap token
-    roles and bindings              the part "joining" of auth/bootstrap_policy.json
+    roles and bindings              the section "joining" of auth/bootstrap_policy.json
 
-The objects are those that `kubeadm init phase bootstrap-token` and `upload-config` create, without what has its default value.
+The objects are those that `kubeadm init phase bootstrap-token` and `upload-config` create, without default values.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from collections.abc import Iterator
 
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.objects.meta import Object
-from apiserver.server.assembly.initial_objects import InitialObject, Place, merge
+from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwork, merge
 
 POD_NETWORK = "10.128.0.0/9"
 
 
-def joining_objects(place: Place, ca: bytes) -> Iterator[InitialObject]:
-    """ca: the certificate of the CA that signed the server's certificate, in PEM."""
+def joining_objects(place: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
+    """Yields the objects. `ca` is the CA that signed the serving certificate, in PEM."""
     host = f"[{place.host}]" if ":" in place.host else place.host
     server = {"certificate-authority-data": b64encode(ca).decode(), "server": f"https://{host}:{place.port}"}
     kubeconfig = {"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": server}]}

@@ -1,9 +1,9 @@
-"""Allocates cluster addresses, each to one service.
+"""The cluster IP allocator for Services.
 
 An address is allocated by creating its IPAddress object, so several servers on one store never give it to two services. Addresses
 come from the networks in the server's configuration, then from those of ServiceCIDR objects.
 
-Source of the rules: Kubernetes, pkg/registry/core/service/ipallocator.
+Upstream: pkg/registry/core/service/ipallocator.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ EPOCH = "1970-01-01T00:00:00Z"
 GRACE_S = 60
 """`repair` deletes only older addresses: another server may be about to store the service of a new one."""
 MAX_PROBES = 1 << 16
-"""After so many addresses that are in use, a network counts as full."""
+"""After this many addresses that are in use, a network counts as full."""
 
 
 class AddressTakenError(Exception):
@@ -33,11 +33,11 @@ class AddressTakenError(Exception):
 
 
 def ip_version(text: str) -> int:
-    """4 or 6; 0 for text that is not a valid IP address."""
+    """4 or 6; 0 for a string that is not a valid IP address."""
     return 0 if ip_problem(text) else parse_ip(text).version
 
 
-class ClusterAddresses:
+class ClusterIpAllocator:
     def __init__(self, registry: Registry, networks: tuple[Network, ...]) -> None:
         self._registry = registry
         self.networks = networks
@@ -61,7 +61,7 @@ class ClusterAddresses:
         return found
 
     async def allocate(self, service: Object, text: str, dry_run: bool) -> str:
-        """Allocates the address that a service requests. Returns its canonical text. Raises AddressTakenError."""
+        """Allocates the address that a service requests. Returns its canonical form. Raises AddressTakenError."""
         address = ipaddress.ip_address(text)
         networks = await self._networks(address.version)
         if not any(address in network for network in networks):

@@ -1,13 +1,15 @@
-"""What a kubelet may do: read its own node, and the Secrets, ConfigMaps, claims and volumes of its own pods.
+"""The Node authorizer: a kubelet may read its own Node, and the Secrets, ConfigMaps, PVCs and PVs of its pods.
 
-`NodeObjects` knows which node needs which object. `set` and `replace` are called with every change of these resources:
+`NodeObjects` is the graph of which node needs which object. `set` and `replace` are called with every change of these
+resources:
 
-    pods                → Secrets, ConfigMaps, claims, the service account
-    persistentvolumes   → the Secrets of the volume, for nodes whose pods use its claim
+    pods                → Secrets, ConfigMaps, claims, the ServiceAccount
+    persistentvolumes   → the Secrets of the PV, for nodes whose pods use its PVC
     volumeattachments, resourceslices, podcertificaterequests   belong to the node that they name
 
-Everything else is decided by the rules of the ClusterRole system:node. The admission plugin NodeRestriction then checks what a
-node writes. Source of the rules and texts: the answers of kube-apiserver 1.34.3 with --authorization-mode Node,RBAC.
+The rules of the ClusterRole system:node decide everything else. The NodeRestriction admission plugin then checks what a
+node writes. The rules and messages follow the responses of kube-apiserver 1.34.3 with --authorization-mode Node,RBAC.
+Upstream: plugin/pkg/auth/authorizer/node.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, ObjectKey, named_parts, objects_of_pod, reference_name
+from apiserver.objects.placement import MIRROR, ObjectKey, named_references, objects_of_pod, reference_name
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision
 from apiserver.server.auth.rbac import Grants
 from apiserver.server.auth.user import User
@@ -54,7 +56,7 @@ class NodeObjects:
             user = ("persistentvolumeclaims", claim.get("namespace") or "", claim.get("name") or "")
             self._needs[key] = {
                 ("secrets", each.get("namespace") or each.get("secretNamespace") or user[1], reference_name(each))
-                for _, each in named_parts(spec)
+                for _, each in named_references(spec)
             }
         elif plural == "pods" and MIRROR not in (obj["metadata"].get("annotations") or {}):
             self._needs[key] = objects_of_pod(obj)
@@ -85,7 +87,7 @@ class NodeAuthorizer:
         self._grants = Grants(rules)
 
     def decide(self, access: AuthorizationRequest) -> Decision:
-        """A rejection only means that this authorizer does not allow it."""
+        """A negative decision means "no opinion": another authorizer may still allow the request."""
         node = node_of(access.user)
         if node is None:
             return Decision(False)

@@ -11,14 +11,14 @@ import pytest
 from apiserver.client import Client, ServerUnreachableError
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
-from apiserver.server.fault_injection import Faults, Journal
+from apiserver.server.fault_injection import ApiFaults, RequestLog
 from tests.clocks import ManualTimerClock
 
 CONFIG_MAP = {"metadata": {"name": "a", "namespace": "default"}, "data": {"k": "v" * 1000}}
 
 
 async def test_a_delay_is_measured_by_the_clock(
-    client: Client, faults: Faults, clock: ManualTimerClock, requests: Journal
+    client: Client, faults: ApiFaults, clock: ManualTimerClock, requests: RequestLog
 ):
     rule = faults.delay(300, verb="list")
     listing = asyncio.create_task(client.list("pods"))
@@ -32,14 +32,14 @@ async def test_a_delay_is_measured_by_the_clock(
     assert logged.duration_s == 300
 
 
-async def test_delays_end_with_their_rule(client: Client, faults: Faults):
+async def test_delays_end_with_their_rule(client: Client, faults: ApiFaults):
     with faults.delay(3600) as rule:
         listing = asyncio.create_task(client.list("pods"))
         await rule.wait()
     assert (await listing)["items"] == []
 
 
-async def test_a_request_hangs_until_the_rule_ends(client: Client, faults: Faults):
+async def test_a_request_hangs_until_the_rule_ends(client: Client, faults: ApiFaults):
     with faults.hang(verb="create", times=1) as rule:
         creating = asyncio.create_task(client.create("configmaps", CONFIG_MAP))
         await rule.wait()
@@ -49,7 +49,7 @@ async def test_a_request_hangs_until_the_rule_ends(client: Client, faults: Fault
 
 
 async def test_a_request_that_its_client_cancels_is_logged_without_a_status(
-    server: ApiServer, faults: Faults, requests: Journal
+    server: ApiServer, faults: ApiFaults, requests: RequestLog
 ):
     with faults.hang(resource="configmaps") as rule:
         async with aiohttp.ClientSession() as session:
@@ -63,7 +63,7 @@ async def test_a_request_that_its_client_cancels_is_logged_without_a_status(
     assert "no response" in repr(logged)
 
 
-async def test_a_request_can_be_delayed_and_then_fail(client: Client, faults: Faults, clock: ManualTimerClock):
+async def test_a_request_can_be_delayed_and_then_fail(client: Client, faults: ApiFaults, clock: ManualTimerClock):
     rule = faults.delay(5)
     faults.fail(status=503)
     listing = asyncio.create_task(client.list("pods"))
@@ -74,7 +74,7 @@ async def test_a_request_can_be_delayed_and_then_fail(client: Client, faults: Fa
     assert rejected.value.code == 503
 
 
-async def test_the_write_is_done_although_its_response_is_cut(server: ApiServer, client: Client, faults: Faults):
+async def test_the_write_is_done_although_its_response_is_cut(server: ApiServer, client: Client, faults: ApiFaults):
     url = f"{server.url}/api/v1/namespaces/default/configmaps"
     faults.cut(verb="create", times=1)
     async with aiohttp.ClientSession() as session, session.post(url, json=CONFIG_MAP) as response:
@@ -86,7 +86,7 @@ async def test_the_write_is_done_although_its_response_is_cut(server: ApiServer,
 
 @pytest.mark.parametrize("is_in_process", [False, True])
 async def test_the_client_reports_a_cut_response_as_an_unreachable_server(
-    server: ApiServer, client: Client, faults: Faults, is_in_process: bool
+    server: ApiServer, client: Client, faults: ApiFaults, is_in_process: bool
 ):
     reader = Client(server.in_process_transport()) if is_in_process else client
     with faults.cut(), pytest.raises(ServerUnreachableError):
@@ -94,12 +94,12 @@ async def test_the_client_reports_a_cut_response_as_an_unreachable_server(
 
 
 @pytest.mark.parametrize("seconds", [0, -1])
-async def test_a_delay_must_be_positive(faults: Faults, seconds: Any):
+async def test_a_delay_must_be_positive(faults: ApiFaults, seconds: Any):
     with pytest.raises(ValueError, match="a delay must be longer than 0"):
         faults.delay(seconds)
 
 
-async def test_a_server_can_stop_while_a_request_hangs(server: ApiServer, client: Client, faults: Faults):
+async def test_a_server_can_stop_while_a_request_hangs(server: ApiServer, client: Client, faults: ApiFaults):
     rule = faults.hang()
     listing = asyncio.create_task(client.list("pods"))
     await rule.wait()
@@ -108,7 +108,7 @@ async def test_a_server_can_stop_while_a_request_hangs(server: ApiServer, client
         await listing
 
 
-async def test_waiting_for_a_rule_without_hits_times_out(faults: Faults):
+async def test_waiting_for_a_rule_without_hits_times_out(faults: ApiFaults):
     with pytest.raises(
         TimeoutError, match=r"fail 500\(verb='create'\): active, 0 hits> did not reach 1 hits within 0 s"
     ):

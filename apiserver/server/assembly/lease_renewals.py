@@ -1,8 +1,8 @@
-"""Renews the Leases of many nodes together: each changes as by a PUT request of its node, but a transaction stores many of them.
+"""Batched renewal of node Leases: each changes as by its node's PUT request, but one transaction stores many.
 
-Otherwise, 5,000 nodes that renew their Leases every ten seconds would keep half a processor busy. Some Leases are left out, and
-their holders have to send a request: those that do not exist, have just changed or have fields of other writers, and all of them
-while webhooks or policies are called for Leases.
+Otherwise, 5,000 nodes that renew their Leases every ten seconds would keep half a core busy. Some Leases are skipped,
+and their holders must send a request: those that do not exist, have just changed or have other field managers, and all
+Leases while webhooks or policies match them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MAX_TOGETHER = 128
 async def renew_leases(
     registry: Registry, namespace: str, names: Iterable[str], user: str, user_agent: str
 ) -> set[str]:
-    """Sets `renewTime` of these Leases to the present. Returns the names of those that were renewed.
+    """Sets `renewTime` of these Leases to the current time. Returns the names of those that were renewed.
 
     user, user_agent: the author of the writes of this task. Raises the errors of the store.
     """

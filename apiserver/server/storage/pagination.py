@@ -1,4 +1,4 @@
-"""Pages of lists, the parts in which long ones are encoded, and the tokens that say where the next page begins."""
+"""Pagination of lists: pages, continue tokens, and the encoded chunks that readers of a long list share."""
 
 from __future__ import annotations
 
@@ -14,35 +14,35 @@ from apiserver.errors import StatusError, bad_request
 from apiserver.server.storage.stored import Stored
 
 MAX_SHARED_BYTES = 32 * 1024 * 1024
-"""Maximum size of the encoded parts that are kept for one list. Further parts are encoded for each reader."""
+"""The maximum size of the encoded chunks that are cached for one list. Further chunks are encoded for each reader."""
 _size_bytes = attrgetter("size_bytes")
 
 
-class SharedParts:
-    """Encoded parts of a complete list, for everybody who reads it before it changes.
+class SharedChunks:
+    """Encoded chunks of a complete list, shared by all who read it before it changes.
 
     size_bytes: the length of its stored objects, set by the first reader; 0: not known.
     """
 
-    __slots__ = ("size_bytes", "_parts", "_left_bytes")
+    __slots__ = ("size_bytes", "_chunks", "_left_bytes")
 
     def __init__(self) -> None:
         self.size_bytes = 0
-        self._parts: dict[Hashable, tuple[bytes, int]] = {}
+        self._chunks: dict[Hashable, tuple[bytes, int]] = {}
         self._left_bytes = MAX_SHARED_BYTES
 
     def find(self, key: Hashable) -> tuple[bytes, int] | None:
-        """The part, and the number of the object that follows it."""
-        return self._parts.get(key)
+        """The chunk, and the index of the object that follows it."""
+        return self._chunks.get(key)
 
     def keep(self, key: Hashable, part: bytes, end: int) -> None:
         if len(part) <= self._left_bytes:
             self._left_bytes -= len(part)
-            self._parts[key] = (part, end)
+            self._chunks[key] = (part, end)
 
     def forget(self) -> None:
-        """Called when the list has changed. A client that still reads it slowly keeps no parts in memory but its next one."""
-        self._parts.clear()
+        """Called when the list has changed. A slow reader then keeps only its next chunk in memory."""
+        self._chunks.clear()
         self._left_bytes = 0
 
 
@@ -50,14 +50,14 @@ class Page(NamedTuple):
     """A page of a list, which nobody may change. items: in the order of their keys; revision: of the whole list.
 
     token: the continue token, "" on the last page; remaining: the number of objects after this page, if known.
-    shared: encoded parts, if the list is complete.
+    shared: encoded chunks, if the list is complete.
     """
 
     items: list[Stored]
     revision: int
     token: str = ""
     remaining: int | None = None
-    shared: SharedParts | None = None
+    shared: SharedChunks | None = None
 
 
 def size_of_page(page: Page) -> int:
@@ -75,8 +75,8 @@ def size_of(items: Sequence[Stored]) -> int:
     return sum(map(_size_bytes, items))
 
 
-def end_of_part(items: Sequence[Stored], begin: int, size_bytes: int) -> int:
-    """Where the part of a list ends that begins here: it has at least one object, and no further ones above this size."""
+def end_of_chunk(items: Sequence[Stored], begin: int, size_bytes: int) -> int:
+    """The end index of the chunk that starts at `begin`. It has at least one object, and no more beyond `size_bytes`."""
     left = size_bytes
     for end in range(begin, len(items)):
         left -= items[end].size_bytes
@@ -90,7 +90,7 @@ def end_of_part(items: Sequence[Stored], begin: int, size_bytes: int) -> int:
 VERSION = "meta.k8s.io/v1"
 
 
-class Position(NamedTuple):
+class ListPosition(NamedTuple):
     """The beginning of a page. start: its first key, without the prefix.
 
     revision: of the list; -1: the newest, so that the pages may be inconsistent.
@@ -100,12 +100,12 @@ class Position(NamedTuple):
     start: str
 
 
-def encode_continue(position: Position) -> str:
+def encode_continue(position: ListPosition) -> str:
     token = {"v": VERSION, "rv": position.revision, "start": position.start}
     return urlsafe_b64encode(orjson.dumps(token)).decode().rstrip("=")
 
 
-def decode_continue(text: str) -> Position:
+def decode_continue(text: str) -> ListPosition:
     """Raises BadRequest for an invalid token."""
     try:
         raw = urlsafe_b64decode(text + "=" * (-len(text) % 4))
@@ -126,7 +126,7 @@ def decode_continue(text: str) -> Position:
         raise _invalid(f"continue key is not valid: encoded start key empty (version {VERSION})")
     if any(part in ("", ".", "..") for part in start.split("/")):
         raise _invalid(f"continue key is not valid: {start}")
-    return Position(revision, start)
+    return ListPosition(revision, start)
 
 
 def _invalid(why: str) -> StatusError:

@@ -12,7 +12,7 @@ import pytest
 from apiserver.client import Client
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
-from apiserver.server.fault_injection import Faults, Traffic
+from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from tests.apiserver.server.fault_injection.conftest import config_map
 
 
@@ -25,20 +25,20 @@ async def status_of(call: Any) -> int:
     return 200
 
 
-async def test_the_given_number_of_requests_fail(client: Client, faults: Faults):
+async def test_the_given_number_of_requests_fail(client: Client, faults: ApiFaults):
     rule = faults.fail(verb="create", resource="configmaps", status=500, times=2)
     codes = [await status_of(client.create("configmaps", config_map("a"))) for _ in range(3)]
     assert codes == [500, 500, 200]
     assert (rule.hits, rule.is_over) == (2, True)
 
 
-async def test_a_failed_write_changes_nothing(client: Client, faults: Faults):
+async def test_a_failed_write_changes_nothing(client: Client, faults: ApiFaults):
     with faults.fail(verb="create"), pytest.raises(StatusError, match="Internal error occurred"):
         await client.create("configmaps", config_map("a"))
     assert await status_of(client.get("configmaps", "a", "default")) == 404
 
 
-async def test_a_rule_ends_with_its_with_block(client: Client, faults: Faults):
+async def test_a_rule_ends_with_its_with_block(client: Client, faults: ApiFaults):
     with faults.fail(resource="secrets", status=503) as rule:
         assert await status_of(client.list("secrets")) == 503
         assert await status_of(client.list("pods")) == 200
@@ -46,7 +46,7 @@ async def test_a_rule_ends_with_its_with_block(client: Client, faults: Faults):
     assert rule.hits == 1
 
 
-async def test_clear_ends_every_rule(client: Client, faults: Faults):
+async def test_clear_ends_every_rule(client: Client, faults: ApiFaults):
     rules = [faults.fail(verb="list"), faults.fail(verb="get")]
     faults.clear()
     assert await status_of(client.list("pods")) == 200
@@ -73,7 +73,7 @@ async def test_clear_ends_every_rule(client: Client, faults: Faults):
     ],
 )
 async def test_each_status_has_the_reason_and_message_of_kubernetes(
-    client: Client, faults: Faults, status: int, reason: str, message: str
+    client: Client, faults: ApiFaults, status: int, reason: str, message: str
 ):
     faults.fail(status=status)
     with pytest.raises(StatusError) as rejected:
@@ -82,20 +82,20 @@ async def test_each_status_has_the_reason_and_message_of_kubernetes(
     assert rejected.value.message.startswith(message)
 
 
-async def test_a_create_that_fails_with_409_reports_an_existing_object(client: Client, faults: Faults):
+async def test_a_create_that_fails_with_409_reports_an_existing_object(client: Client, faults: ApiFaults):
     faults.fail(status=409)
     with pytest.raises(StatusError, match='configmaps "a" already exists') as rejected:
         await client.create("configmaps", config_map("a"))
     assert rejected.value.reason == "AlreadyExists"
 
 
-async def test_reason_and_message_can_be_chosen(client: Client, faults: Faults):
+async def test_reason_and_message_can_be_chosen(client: Client, faults: ApiFaults):
     faults.fail(status=403, reason="Forbidden", message="exceeded quota: pods=3")
     with pytest.raises(StatusError, match="^exceeded quota: pods=3$"):
         await client.list("pods")
 
 
-async def test_retry_after_is_in_the_header_and_in_the_body(server: ApiServer, faults: Faults):
+async def test_retry_after_is_in_the_header_and_in_the_body(server: ApiServer, faults: ApiFaults):
     faults.fail(verb="list", status=429, retry_after=7)
     async with aiohttp.ClientSession() as session, session.get(f"{server.url}/api/v1/pods") as response:
         body = await response.json()
@@ -103,7 +103,7 @@ async def test_retry_after_is_in_the_header_and_in_the_body(server: ApiServer, f
         assert (body["reason"], body["details"]) == ("TooManyRequests", {"retryAfterSeconds": 7})
 
 
-async def test_the_kubernetes_package_repeats_a_request_after_429(server: ApiServer, faults: Faults):
+async def test_the_kubernetes_package_repeats_a_request_after_429(server: ApiServer, faults: ApiFaults):
     """urllib3 repeats it, but only if the response has the header Retry-After."""
     rule = faults.fail(verb="list", resource="pods", status=429, retry_after=1, times=1)
     configuration = kubernetes.client.Configuration(host=server.url)
@@ -119,7 +119,7 @@ async def test_the_kubernetes_package_repeats_a_request_after_429(server: ApiSer
 # Which requests -------------------------------------------------------------------------------------------------------
 
 
-async def test_a_rule_for_a_resource_does_not_apply_to_its_subresources(client: Client, faults: Faults):
+async def test_a_rule_for_a_resource_does_not_apply_to_its_subresources(client: Client, faults: ApiFaults):
     node = {"metadata": {"name": "n"}}
     await client.create("nodes", node)
     with faults.fail(verb="patch", resource="nodes"):
@@ -133,26 +133,26 @@ async def test_a_rule_for_a_resource_does_not_apply_to_its_subresources(client: 
 
 
 @pytest.mark.parametrize("name", ["configmaps", "configmap", "ConfigMap", "cm", "configm*"])
-async def test_a_rule_can_use_all_names_of_a_resource(client: Client, faults: Faults, name: str):
+async def test_a_rule_can_use_all_names_of_a_resource(client: Client, faults: ApiFaults, name: str):
     faults.fail(resource=name)
     assert [await status_of(client.list("configmaps")), await status_of(client.list("pods"))] == [500, 200]
 
 
-async def test_names_can_be_patterns(client: Client, faults: Faults):
+async def test_names_can_be_patterns(client: Client, faults: ApiFaults):
     """The name in a create request is that in its body."""
     faults.fail(verb="create", name="web-*", namespace="default")
     assert await status_of(client.create("configmaps", config_map("web-0"))) == 500
     assert await status_of(client.create("configmaps", config_map("db-0"))) == 200
 
 
-async def test_a_client_is_selected_by_its_name_without_version(connect: Any, faults: Faults):
+async def test_a_client_is_selected_by_its_name_without_version(connect: Any, faults: ApiFaults):
     faults.fail(user_agent="my-operator")
     assert await status_of(connect("my-operator/2.1 (linux/amd64)").list("pods")) == 500
     assert await status_of(connect("my-operator-tests/2.1").list("pods")) == 200
 
 
 async def test_parts_of_the_cluster_are_affected_only_if_they_are_named(
-    server: ApiServer, client: Client, faults: Faults
+    server: ApiServer, client: Client, faults: ApiFaults
 ):
     scheduler = Client(server.in_process_transport(), user_agent="kube-scheduler/kvcluster")
     in_process = Client(server.in_process_transport())
@@ -164,17 +164,17 @@ async def test_parts_of_the_cluster_are_affected_only_if_they_are_named(
         assert await status_of(client.list("pods")) == 200
 
 
-async def test_only_the_nth_request_fails(client: Client, faults: Faults):
+async def test_only_the_nth_request_fails(client: Client, faults: ApiFaults):
     faults.fail(verb="list", nth=3)
     assert [await status_of(client.list("pods")) for _ in range(5)] == [200, 200, 500, 200, 200]
 
 
 async def test_the_same_seed_lets_the_same_requests_fail(server: ApiServer, client: Client, clock: Any):
     async def send_requests(seed: int) -> list[int]:
-        traffic = Traffic(server, clock, seed)
-        traffic.faults.fail(verb="list", probability=0.5)
+        injector = ApiFaultInjector(server, clock, seed)
+        injector.faults.fail(verb="list", probability=0.5)
         codes = [await status_of(client.list("pods")) for _ in range(20)]
-        traffic.detach()
+        injector.detach()
         return codes
 
     first = await send_requests(1)
@@ -183,13 +183,13 @@ async def test_the_same_seed_lets_the_same_requests_fail(server: ApiServer, clie
     assert await send_requests(2) != first
 
 
-async def test_the_oldest_rule_applies_first(client: Client, faults: Faults):
+async def test_the_oldest_rule_applies_first(client: Client, faults: ApiFaults):
     faults.fail(status=503, times=2)
     faults.fail(status=409, times=1)
     assert [await status_of(client.list("pods")) for _ in range(4)] == [503, 503, 409, 200]
 
 
-async def test_discovery_fails_only_by_a_rule_without_selection(client: Client, faults: Faults):
+async def test_discovery_fails_only_by_a_rule_without_selection(client: Client, faults: ApiFaults):
     with faults.fail(verb="get"):
         assert await status_of(client.raw("/version")) == 200
     with faults.fail(status=503):
@@ -211,14 +211,14 @@ async def test_discovery_fails_only_by_a_rule_without_selection(client: Client, 
         ({"probability": 30}, "above 0 and at most 1"),
     ],
 )
-async def test_the_error_for_an_invalid_argument_names_it(faults: Faults, arguments: dict[str, Any], message: str):
+async def test_the_error_for_an_invalid_argument_names_it(faults: ApiFaults, arguments: dict[str, Any], message: str):
     with pytest.raises(ValueError, match=message):
         faults.fail(**arguments)
 
 
-async def test_after_detach_no_rule_applies(server: ApiServer, client: Client, traffic: Traffic):
-    traffic.faults.fail()
-    traffic.detach()
+async def test_after_detach_no_rule_applies(server: ApiServer, client: Client, injector: ApiFaultInjector):
+    injector.faults.fail()
+    injector.detach()
     assert await status_of(client.list("pods")) == 200
     assert server.interceptor is None
-    assert len(traffic.requests) == 0
+    assert len(injector.requests) == 0

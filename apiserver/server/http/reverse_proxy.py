@@ -1,8 +1,8 @@
-"""Passes requests on to other servers, and their answers back: aggregated API servers, pods, Services and nodes.
+"""A reverse proxy to aggregated API servers, pods, Services and nodes.
 
-request ─► without the headers of its connection and of its user ─► the server ─┬─ 101: bytes in both directions
-                                                                                ├─ a short answer: whole
-                                                                                └─ a long or endless one: as it arrives
+request ─► without hop-by-hop and credential headers ─► the backend ─┬─ 101: bytes in both directions
+                                                                     ├─ a short response: buffered
+                                                                     └─ a long or endless one: streamed
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from yarl import URL
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request
 from apiserver.server.http.responses import Outlet, Response, Tunnel, text_response
 from apiserver.server.http.sandbox import confine
-from apiserver.server.storage import Lines
+from apiserver.server.storage import EncodedLines
 from apiserver.server.upstreams import Upstream, open_session, upgrade
 
 Headers = Sequence[tuple[str, str]]
@@ -26,17 +26,17 @@ Headers = Sequence[tuple[str, str]]
 QUIET_S = 0.05
 """When nothing more arrives for this time, the client has everything that there is so far."""
 WHOLE_BYTES = 1024 * 1024
-"""An answer up to this length is read before it is sent."""
+"""A response up to this length is buffered before it is sent."""
 _OF_THE_CONNECTION = frozenset((
     "connection", "keep-alive", "proxy-authenticate", "proxy-authorization", "proxy-connection", "te", "trailer",
     "transfer-encoding", "upgrade", "content-length", "expect", "host",
 ))  # fmt: skip
-"""Headers that are not passed on: those of the connection (RFC 9110 7.6.1), and those that are written anew."""
+"""Headers that are not forwarded: hop-by-hop headers (RFC 9110 7.6.1), and those that are regenerated."""
 _OF_THE_USER = ("authorization", "cookie", "impersonate-", "x-remote-")
-"""Prefixes of headers with credentials, which are not passed on either. Cookies are those of all programs of this machine."""
+"""Prefixes of credential headers, which are not forwarded either. Cookies are shared by all servers on localhost."""
 
 
-class ArrivingBody:
+class ProxiedBody:
     """The body of another server's response, as a BodyStream.
 
     `initial` sends what there is, as fast as the client reads. Later pieces are pushed to the outlet, so that a client that hangs
@@ -62,16 +62,16 @@ class ArrivingBody:
         except (aiohttp.ClientError, OSError):
             return b""  # the connection broke
 
-    async def initial(self) -> AsyncIterator[Lines]:
+    async def initial(self) -> AsyncIterator[EncodedLines]:
         while piece := await self._read(QUIET_S):
-            yield Lines(0, piece, 1)
+            yield EncodedLines(0, piece, 1)
 
     def attach(self, outlet: Outlet) -> None:
         self._pump = asyncio.ensure_future(self._push(outlet))
 
     async def _push(self, outlet: Outlet) -> None:
         while piece := await self._read():
-            if not outlet.deliver(Lines(0, piece, 1)):
+            if not outlet.deliver(EncodedLines(0, piece, 1)):
                 outlet.abort()
                 return
         outlet.finish()
@@ -104,7 +104,7 @@ async def forward(
 
     target: path and query for the other server, percent-encoded. headers: added to the client's.
 
-    A server that does not answer is a response with status 503 and Go's text, as from kube-apiserver.
+    If the server does not respond, the result is a 503 with Go's error message, as from kube-apiserver.
     """
     dropped = _OF_THE_CONNECTION | {name.lower() for name, _ in headers}
     kept = [each for each in request.headers.items() if each[0] not in dropped and not each[0].startswith(_OF_THE_USER)]
@@ -123,26 +123,26 @@ async def forward(
 
 async def _ask(request: Request, upstream: Upstream, target: str, headers: Headers, tls: SSLContext | None) -> Response:
     session = open_session(upstream, tls)
-    body: ArrivingBody | None = None
+    body: ProxiedBody | None = None
     try:
         response = await session.request(
             request.method, URL(upstream.url + target, encoded=True), headers=headers, data=request.body or None,
             allow_redirects=False, skip_auto_headers=("accept", "accept-encoding", "content-type", "user-agent"),
         )  # fmt: skip
-        answered = _keep(response.headers.items())
+        response_headers = _keep(response.headers.items())
         has_none = request.method == "HEAD" or response.status in (204, 304)
         length = 0 if has_none else response.content_length
         if length is not None and length <= WHOLE_BYTES:
-            return Response(response.status, answered, await response.read())
-        body = ArrivingBody(session, response)
-        return Response(response.status, answered, stream=body)
+            return Response(response.status, response_headers, await response.read())
+        body = ProxiedBody(session, response)
+        return Response(response.status, response_headers, stream=body)
     finally:
         if body is None:
             await session.close()
 
 
 def _keep(headers: Iterable[tuple[str, str]]) -> CIMultiDict[str]:
-    """The headers of an answer that are passed on."""
+    """The headers of a response that are passed on."""
     return CIMultiDict(confine((name, value) for name, value in headers if name.lower() not in _OF_THE_CONNECTION))
 
 

@@ -1,4 +1,4 @@
-"""The journal of requests: its entries, selection, waiting for requests, and its table."""
+"""The request log: its entries, selection, waiting for requests, and its table."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ import pytest
 from apiserver.client import Client
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
-from apiserver.server.fault_injection import Faults, Journal
+from apiserver.server.fault_injection import ApiFaults, RequestLog
 from tests.apiserver.server.fault_injection.conftest import config_map
 from tests.clocks import ManualClock, ManualTimerClock
 
 
 async def test_requests_can_be_counted_by_verb_resource_name_and_client(
-    client: Client, connect: Any, requests: Journal
+    client: Client, connect: Any, requests: RequestLog
 ):
     await client.create("configmaps", config_map("a"))
     await client.create("configmaps", config_map("b"))
@@ -28,7 +28,7 @@ async def test_requests_can_be_counted_by_verb_resource_name_and_client(
 
 
 async def test_an_entry_describes_client_request_and_response(
-    client: Client, clock: ManualTimerClock, requests: Journal
+    client: Client, clock: ManualTimerClock, requests: RequestLog
 ):
     with pytest.raises(StatusError):
         await client.patch("apps/v1/deployments", "web", {"spec": {"replicas": 2}}, "shop", field_manager="me")
@@ -45,13 +45,13 @@ async def test_an_entry_describes_client_request_and_response(
     )
 
 
-async def test_an_entry_has_the_generated_name_of_its_object(client: Client, requests: Journal):
+async def test_an_entry_has_the_generated_name_of_its_object(client: Client, requests: RequestLog):
     created = await client.create("configmaps", {"metadata": {"generateName": "job-", "namespace": "default"}})
     (logged,) = requests.filter(name="job-*")
     assert logged.name == created["metadata"]["name"]
 
 
-async def test_failed_requests_are_logged_with_their_body(client: Client, requests: Journal, faults: Faults):
+async def test_failed_requests_are_logged_with_their_body(client: Client, requests: RequestLog, faults: ApiFaults):
     faults.fail(verb="create", status=503)
     with pytest.raises(StatusError):
         await client.create("configmaps", config_map("a", k="v"))
@@ -59,7 +59,9 @@ async def test_failed_requests_are_logged_with_their_body(client: Client, reques
     assert (logged.status, logged.name, logged.json()["data"]) == (503, "a", {"k": "v"})
 
 
-async def test_requests_of_the_cluster_are_hidden_unless_selected(server: ApiServer, client: Client, requests: Journal):
+async def test_requests_of_the_cluster_are_hidden_unless_selected(
+    server: ApiServer, client: Client, requests: RequestLog
+):
     await Client(server.in_process_transport(), user_agent="kubelet/kvcluster").list("pods")
     await client.list("pods")
     assert [logged.user_agent for logged in requests] == ["tester/1.0"]
@@ -68,7 +70,7 @@ async def test_requests_of_the_cluster_are_hidden_unless_selected(server: ApiSer
     assert [logged.user_agent for logged in requests.filter(user_agent="*")] == ["kubelet/kvcluster", "tester/1.0"]
 
 
-async def test_requests_are_ordered_by_their_arrival(client: Client, requests: Journal, faults: Faults):
+async def test_requests_are_ordered_by_their_arrival(client: Client, requests: RequestLog, faults: ApiFaults):
     with faults.hang(resource="pods") as hanging:
         first = asyncio.create_task(client.list("pods"))
         await hanging.wait()
@@ -77,20 +79,20 @@ async def test_requests_are_ordered_by_their_arrival(client: Client, requests: J
     assert [logged.resource for logged in requests] == ["pods", "nodes"]
 
 
-async def test_waiting_counts_earlier_requests_and_new_ones(client: Client, requests: Journal):
+async def test_waiting_counts_earlier_requests_and_new_ones(client: Client, requests: RequestLog):
     await client.list("pods")
     waiting = asyncio.create_task(requests.wait(2, verb="list"))
     await client.list("nodes")
     assert [logged.resource for logged in await waiting] == ["pods", "nodes"]
 
 
-async def test_the_error_after_a_timeout_shows_the_latest_requests(client: Client, requests: Journal):
+async def test_the_error_after_a_timeout_shows_the_latest_requests(client: Client, requests: RequestLog):
     await client.list("pods")
     with pytest.raises(TimeoutError, match=r"(?s)0 of 1 requests .*verb='create'.*list +pods"):
         await requests.wait(timeout_s=0, verb="create")
 
 
-async def test_the_last_requests_can_be_shown_as_a_table(client: Client, requests: Journal, faults: Faults):
+async def test_the_last_requests_can_be_shown_as_a_table(client: Client, requests: RequestLog, faults: ApiFaults):
     await client.list("pods")
     await client.create("secrets", {"metadata": {"name": "s", "namespace": "default"}, "stringData": {"key": "hidden"}})
     with faults.fail(503), pytest.raises(StatusError):
@@ -105,7 +107,7 @@ TIME          CLIENT  VERB    RESOURCE     NAME           STATUS  FAULT
     assert requests.tail(verb="list").endswith("tester  list  pods            200")
 
 
-async def test_the_table_contains_requests_that_hang(client: Client, requests: Journal, faults: Faults):
+async def test_the_table_contains_requests_that_hang(client: Client, requests: RequestLog, faults: ApiFaults):
     with faults.hang() as hanging:
         listing = asyncio.create_task(client.list("pods"))
         await hanging.wait()
@@ -114,20 +116,20 @@ async def test_the_table_contains_requests_that_hang(client: Client, requests: J
     assert requests.tail().endswith("list  pods            200     hang")
 
 
-async def test_an_unknown_resource_is_an_error(requests: Journal):
+async def test_an_unknown_resource_is_an_error(requests: RequestLog):
     with pytest.raises(ValueError, match="Did you mean jobs"):
         requests.count(resource="jbos")
 
 
-async def test_clear_deletes_all_entries(client: Client, requests: Journal):
+async def test_clear_deletes_all_entries(client: Client, requests: RequestLog):
     await client.list("pods")
     requests.clear()
     assert (len(requests), requests.count()) == (0, 0)
 
 
-async def test_a_full_journal_drops_its_oldest_entries(server: ApiServer, client: Client):
-    journal = Journal(server.registry, ManualClock(), size=2)
-    server.interceptor = journal
+async def test_a_full_request_log_drops_its_oldest_entries(server: ApiServer, client: Client):
+    request_log = RequestLog(server.registry, ManualClock(), size=2)
+    server.interceptor = request_log
     for resource in ("pods", "nodes", "secrets"):
         await client.list(resource)
-    assert [logged.resource for logged in journal] == ["nodes", "secrets"]
+    assert [logged.resource for logged in request_log] == ["nodes", "secrets"]

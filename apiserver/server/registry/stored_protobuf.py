@@ -1,4 +1,4 @@
-"""Reads objects that kube-apiserver has stored: it writes built-in kinds in protobuf, and encrypts some if configured to.
+"""Reads objects that kube-apiserver has stored: built-in kinds in protobuf, some possibly encrypted at rest.
 
 An object in protobuf is converted to JSON, in the version that this server stores, and gets the defaults that are newer than the
 object. The store keeps the old bytes until the next write. Encrypted objects cannot be read, nor those in a version that is no
@@ -15,7 +15,7 @@ from apiserver.server.storage import encode_value
 from kvcluster.client import Client, prefix_end
 
 ENCRYPTED = b"k8s:enc:"
-"""How the values begin that kube-apiserver has encrypted (--encryption-provider-config)."""
+"""The prefix of values that kube-apiserver has encrypted (--encryption-provider-config)."""
 INTERNAL_KINDS = ("RangeAllocation",)
 """Kinds that kube-apiserver stores for itself, and serves to nobody."""
 PREFIX = b"/registry/"

@@ -1,6 +1,7 @@
-"""The time limits of requests.
+"""Request timeouts.
 
-Whoever serves requests checks once a second which limits are over: a timer for each request takes longer than many responses.
+The caller that serves requests checks the deadlines once a second: a timer for each request costs more than many
+responses.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ SWEEP_S = 1.0
 class TimeLimit:
     """`with TimeLimit(seconds): …` raises TimeoutError if `expire` was called meanwhile. Short limits expire by themselves.
 
-    expires_s: when it is over, on the clock of the event loop.
+    expires_s: the deadline, on the clock of the event loop.
     """
 
     __slots__ = ("expires_s", "_task", "_timer", "_is_expired")

@@ -1,10 +1,12 @@
-"""Nodes, real and simulated. All are clients of the API server.
+"""Simulated and real nodes. All of them are clients of the API server.
 
-simulated      nodes that report the status of their pods without running anything
-kubelet        runs the pods of one real node, with a container runtime
-runtimes       container runtimes, which run the containers of real nodes
-registration   registers a node and renews its lease, real or simulated
-reports        what real and simulated nodes report in the same way
-streaming      serves exec, attach and port-forward of a kubelet
-proxy          leads the traffic of Services to pods
+simulated      nodes that report pod status without running containers, like those of kwok
+kubelet        the kubelet of a real node
+runtimes       the container runtimes of real nodes
+devices        DRA drivers and device plugins on real nodes
+pods           the pod lifecycle, shared by real and simulated nodes
+registration   node registration and lease renewal
+reports        conditions, events and admission checks, shared by real and simulated nodes
+streaming      the kubelet's exec, attach and port-forward endpoints
+proxy          kube-proxy and cluster DNS
 """

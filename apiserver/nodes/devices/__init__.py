@@ -1,20 +1,20 @@
-"""Devices of real nodes: speaks with device drivers on unix sockets, as Kubernetes' kubelet does.
+"""Device management on real nodes: the kubelet's side of the DRA and device plugin APIs, over unix sockets.
 
     drivers ─► registry ─┬─► drivers  prepare ResourceClaims    ─► claims ──┐
                          └─► plugins  provide extended resources ───────────┴─► manager ─► kubelet
 
-manager   the devices of one node, for its kubelet
-registry  registers the drivers that have a socket in plugins_registry
-drivers   drivers that prepare ResourceClaims (dynamic resource allocation), and the end of their ResourceSlices
-claims    the claims that are prepared for pods
-plugins   the older device plugins, whose devices are extended resources
-health    the health of devices that drivers report
-pod_resources  tells monitoring agents who uses which device
-cdi       reads what a container needs for a device (Container Device Interface)
-sockets   gRPC on unix sockets
-paths     where the directories of Kubernetes are on this machine
+manager        the device manager of one node
+registry       plugin registration through the directory plugins_registry
+drivers        DRA drivers, and the cleanup of their ResourceSlices
+claims         the ResourceClaims that are prepared for pods
+plugins        device plugins, whose devices are extended resources
+health         the device health that DRA drivers report
+pod_resources  the PodResources API for monitoring agents
+cdi            reads Container Device Interface (CDI) specs
+sockets        gRPC over unix sockets
+paths          maps the kubelet's standard directories to host paths
 """
 
 from apiserver.nodes.devices.manager import ContainerDevices, DeviceManager
 from apiserver.nodes.devices.paths import DIR_ANNOTATION, DRIVERS, locate
-from apiserver.nodes.devices.plugins import AllocationError
+from apiserver.nodes.devices.plugins import DeviceAllocationError

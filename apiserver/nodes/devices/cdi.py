@@ -1,4 +1,4 @@
-"""Container Device Interface (CDI): files in which drivers describe what a container needs to use a device.
+"""Reads Container Device Interface (CDI) specs, in which drivers describe what a container needs for a device.
 
 Each file has one kind of devices, such as "example.com/gpu", and for each device the variables, device nodes and mounts that a
 container gets. A device is named by "KIND=NAME".
@@ -18,9 +18,9 @@ from apiserver.objects.meta import load_documents
 
 MAX_FILE_BYTES = 1024 * 1024
 MAX_FILES = 10_000
-"""Further files of a directory are not read."""
+"""The maximum number of files that are read from a directory."""
 MAX_PROBLEMS = 10
-"""An error names only so many invalid files."""
+"""The maximum number of invalid files that an error lists."""
 _VENDOR = r"[A-Za-z](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?"
 _KIND = re.compile(rf"{_VENDOR}/[A-Za-z](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_.:-]*[A-Za-z0-9])?")
@@ -32,7 +32,7 @@ class CdiError(Exception):
 
 
 class Edits(NamedTuple):
-    """What a container gets. hooks: programs that would have to run before its start, which nodes cannot do."""
+    """CDI container edits. `hooks` are binaries that should run before the container starts; nodes do not run them."""
 
     env: Sequence[tuple[str, str]] = ()
     mounts: Sequence[Mount] = ()
@@ -42,7 +42,7 @@ class Edits(NamedTuple):
 
 
 class _Described(NamedTuple):
-    """A device in a file. shared: the edits for all devices of the file."""
+    """A device in a CDI spec. `shared` has the edits for all devices of the spec."""
 
     path: Path
     shared: Object
@@ -73,7 +73,7 @@ def find_edits(directory: Path, ids: Iterable[str]) -> Edits:
 
 
 def _read_dir(directory: Path) -> tuple[dict[str, list[_Described]], list[str]]:
-    """The devices by their names, and what is wrong with other files."""
+    """Returns the devices by name, and the errors of invalid files."""
     found: dict[str, list[_Described]] = {}
     problems = []
     for path in sorted(directory.glob("*"))[:MAX_FILES]:

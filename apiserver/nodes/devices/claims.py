@@ -1,9 +1,10 @@
-"""The ResourceClaims that drivers have prepared for pods of this node.
+"""Prepares and unprepares the ResourceClaims of a node's pods through DRA drivers.
 
-A claim is prepared once, for the first of its pods, and unprepared after the last one. The file STATE survives the kubelet: the
-pods that run when it restarts keep their devices, and claims of pods that ended meanwhile are unprepared then.
+A ResourceClaim is prepared once, for its first pod, and unprepared after its last one. The checkpoint file STATE
+survives a kubelet restart: running pods keep their devices, and the claims of pods that terminated meanwhile are
+unprepared.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/cm/dra.
+Upstream: pkg/kubelet/cm/dra.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from apiserver.client import Client, Object, resource_name
-from apiserver.nodes.devices.drivers import Driver, Drivers
+from apiserver.nodes.devices.drivers import DraDriver, Drivers
 from apiserver.nodes.devices.sockets import DriverError
 from apiserver.nodes.reports import ClaimRejectedError, read_claims
 from apiserver.nodes.runtimes import read_beneath
@@ -32,11 +33,11 @@ log = logging.getLogger(__name__)
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 STATE = "dra_manager_state"
 MAX_STATE_BYTES = 64 * 1024 * 1024
-_Answer = TypeVar("_Answer", pb.PreparedClaims, pb.UnpreparedClaims)
+_Response = TypeVar("_Answer", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
-class Device(NamedTuple):
-    """A prepared device. requests: those of the claim that get it; none: all. cdi_ids: see cdi.py."""
+class PreparedDevice(NamedTuple):
+    """A prepared device. `requests` are the claim's requests that get it, or empty for all. See cdi.py for `cdi_ids`."""
 
     driver: str
     pool: str
@@ -48,26 +49,27 @@ class Device(NamedTuple):
 
 @dataclass(slots=True)
 class Claim:
-    """A claim that pods of this node use.
+    """A ResourceClaim that pods on this node use.
 
-    drivers   all that have to prepare it
-    pods      the uids of the pods that use it
-    is_ready  whether it was prepared since the kubelet started, or a pod runs with it
-    lock      held while drivers prepare or unprepare the claim
+    Attributes:
+        drivers: The drivers that must prepare it.
+        pods: The UIDs of the pods that use it.
+        is_ready: Whether it was prepared since the kubelet started, or a pod is running with it.
+        lock: Held while drivers prepare or unprepare it.
     """
 
     namespace: str
     name: str
     uid: str
     drivers: tuple[str, ...]
-    devices: list[Device] = field(default_factory=list)
+    devices: list[PreparedDevice] = field(default_factory=list)
     pods: set[str] = field(default_factory=set)
     is_ready: bool = False
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class Claims:
-    """directory: contains the file with the state."""
+    """The ResourceClaims in use on one node. `directory` contains the checkpoint file."""
 
     def __init__(self, client: Client, drivers: Drivers, directory: Path) -> None:
         self._client = client
@@ -78,7 +80,9 @@ class Claims:
     # ------------------------------------------------------------------------------------------------ pods
 
     async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
-        """Has the pod's claims prepared. is_running: its containers already have their devices. Raises DriverError."""
+        """Prepares the pod's claims. `is_running` means that its containers already have their devices. Raises
+        DriverError.
+        """
         if not pod["spec"].get("resourceClaims") and not extended_resource_claim(pod):
             return
         uid = pod["metadata"]["uid"]
@@ -130,7 +134,7 @@ class Claims:
         """The uids of all pods with claims."""
         return {uid for claim in self._claims.values() for uid in claim.pods}
 
-    def devices(self, pod: Object, container: Object) -> dict[str, list[Device]]:
+    def devices(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
         """The devices of a container, by the name of their claim. Raises DriverError."""
         wanted: dict[str, list[str]] = {}
         names = {each.name: each.claim_name for each in pod_claims(pod)}
@@ -143,8 +147,8 @@ class Claims:
                 wanted.setdefault(extended["resourceClaimName"], []).append(each["requestName"])
         return {name: self._select(pod, name, requests) for name, requests in wanted.items()}
 
-    def find(self, pod: Object, name: str, request: str) -> list[Device]:
-        """The devices of a request. name: of the claim in the pod. request: "" for all."""
+    def find(self, pod: Object, name: str, request: str) -> list[PreparedDevice]:
+        """Returns the devices of a request, or of all with "". `name` is the claim's name in the pod's spec."""
         claims = [each.claim_name for each in pod_claims(pod) if each.name == name]
         known = [each for each in claims if (pod["metadata"]["namespace"], each) in self._claims]
         return [device for each in known for device in self._select(pod, each, [request])]
@@ -153,11 +157,11 @@ class Claims:
         """The uids of the pods with devices of this driver."""
         return {uid for claim in self._claims.values() if driver in claim.drivers for uid in claim.pods}
 
-    def _select(self, pod: Object, name: str, requests: Iterable[str]) -> list[Device]:
+    def _select(self, pod: Object, name: str, requests: Iterable[str]) -> list[PreparedDevice]:
         claim = self._claims.get((pod["metadata"]["namespace"], name))
         if claim is None:
             raise DriverError(f"unable to get claim info for ResourceClaim {name}")
-        main = {request.partition("/")[0] for request in requests}  # without the name of an alternative
+        main = {request.partition("/")[0] for request in requests}  # without the name of a subrequest
         return [
             device
             for device in claim.devices
@@ -179,7 +183,7 @@ class Claims:
         return claims
 
     def _remember(self, claim: Object, pod: str) -> Claim:
-        """pod: the uid of one that uses the claim. Raises DriverError."""
+        """Records that the pod with this UID uses the claim. Raises DriverError."""
         metadata = claim["metadata"]
         key, uid = (metadata["namespace"], metadata["name"]), metadata["uid"]
         known = self._claims.get(key)
@@ -194,7 +198,7 @@ class Claims:
     # ------------------------------------------------------------------------------------------------ state
 
     def _write_state(self) -> None:
-        """Raises OSError."""
+        """Writes the checkpoint. Raises OSError."""
         claims = [
             {
                 "namespace": claim.namespace,
@@ -210,7 +214,7 @@ class Claims:
 
 
 def _read_state(file: Path) -> list[Claim]:
-    """Without a file, or with a damaged one, no claim is known: the drivers then prepare the claims of all pods again."""
+    """Reads the checkpoint. If it is missing or corrupt, no claim is known, and the drivers prepare all claims again."""
     try:
         found = json.loads(read_beneath(str(file.parent), file.name, MAX_STATE_BYTES))["claims"]
         return [_read_claim(each) for each in found]
@@ -223,7 +227,7 @@ def _read_state(file: Path) -> list[Claim]:
 
 def _read_claim(found: dict[str, Any]) -> Claim:
     devices = [
-        Device(driver, pool, name, tuple(requests), tuple(ids), share)
+        PreparedDevice(driver, pool, name, tuple(requests), tuple(ids), share)
         for driver, pool, name, requests, ids, share in found["devices"]
     ]
     who = found["namespace"], found["name"], found["uid"]
@@ -243,12 +247,12 @@ async def _locked(claims: Iterable[Claim]) -> AsyncIterator[None]:
         yield
 
 
-async def _prepare(driver: Driver, claims: Sequence[Claim]) -> None:
-    answer = await _call(driver, "NodePrepareResources", claims, pb.PreparedClaims)
+async def _prepare(driver: DraDriver, claims: Sequence[Claim]) -> None:
+    response = await _call(driver, "NodePrepareResources", claims, pb.PreparedClaims)
     for claim in claims:
         others = [device for device in claim.devices if device.driver != driver.name]
         claim.devices = others + [
-            Device(
+            PreparedDevice(
                 driver.name,
                 each.pool_name,
                 each.device_name,
@@ -256,15 +260,15 @@ async def _prepare(driver: Driver, claims: Sequence[Claim]) -> None:
                 tuple(each.cdi_device_ids),
                 each.share_id,
             )
-            for each in answer.claims[claim.uid].devices
+            for each in response.claims[claim.uid].devices
         ]
 
 
-async def _call(driver: Driver, method: str, claims: Sequence[Claim], answer: type[_Answer]) -> _Answer:
-    """Raises DriverError unless there is a good result for each claim."""
+async def _call(driver: DraDriver, method: str, claims: Sequence[Claim], response: type[_Response]) -> _Response:
+    """Calls a driver. Raises DriverError unless the call succeeds for every claim."""
     references = [pb.ClaimReference(namespace=each.namespace, uid=each.uid, name=each.name) for each in claims]
     try:
-        found = await driver.call(method, references, answer)
+        found = await driver.call(method, references, response)
     except DriverError as error:
         raise DriverError(f"{method}: {error}") from error
     names = {claim.uid: claim.name for claim in claims}

@@ -1,9 +1,9 @@
-"""The drivers that prepare ResourceClaims on this node (type DRAPlugin).
+"""The DRA drivers that are registered on a node (plugin type DRAPlugin).
 
-A driver may have several sockets, for example while a new version of it replaces the old one. The newest that answers is used.
-When none answers for WIPE_S, the driver's ResourceSlices for this node are deleted, so that no pod is placed for its devices.
+A driver may have several sockets, for example during a rolling update. The newest one that responds is used. If none
+responds for WIPE_S, the driver's ResourceSlices for this node are deleted, so that no pod is scheduled for its devices.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/cm/dra/plugin.
+Upstream: pkg/kubelet/cm/dra/plugin.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from apiserver.errors import StatusError
 from apiserver.nodes.devices.health import DeviceHealth
 from apiserver.nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.process.tasks import Tasks, end_tasks
-from kvcluster.timing.clock import back_off_s
+from kvcluster.process.tasks import Tasks, cancel_tasks
+from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -36,10 +36,10 @@ _SERVICES = {
     "v1beta1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/",
 }
 """The services that prepare claims, by the names that drivers register. Their messages are the same."""
-_Answer = TypeVar("_Answer", pb.PreparedClaims, pb.UnpreparedClaims)
+_Response = TypeVar("_Answer", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
-class Driver:
+class DraDriver:
     """One socket of a driver."""
 
     def __init__(self, name: str, service: str, socket: DriverSocket) -> None:
@@ -47,32 +47,32 @@ class Driver:
         self.socket = socket
         self._service = service
 
-    async def call(self, method: str, claims: Iterable[pb.ClaimReference], answer: type[_Answer]) -> _Answer:
-        """method: NodePrepareResources or NodeUnprepareResources. Raises DriverError."""
-        return await self.socket.call(self._service + method, pb.ClaimsRequest(claims=claims), answer, CALL_S)
+    async def call(self, method: str, claims: Iterable[pb.ClaimReference], response_type: type[_Response]) -> _Response:
+        """Calls NodePrepareResources or NodeUnprepareResources. Raises DriverError."""
+        return await self.socket.call(self._service + method, pb.ClaimsRequest(claims=claims), response_type, CALL_S)
 
 
 class Drivers:
-    """node: the name of the node. health: of the devices."""
+    """The registered DRA drivers of the node named `node`. `health` receives their health reports."""
 
     def __init__(self, client: Client, clock: TimerClock, node: str, health: DeviceHealth) -> None:
         self._client = client
         self._clock = clock
         self._node = node
         self._health = health
-        self._by_name: dict[str, list[Driver]] = {}
+        self._by_name: dict[str, list[DraDriver]] = {}
         self._wipes: dict[str, asyncio.Task[None]] = {}
         self._tasks = Tasks()
 
-    def get(self, name: str) -> Driver:
-        """Raises DriverError if the driver is not registered."""
+    def get(self, name: str) -> DraDriver:
+        """Returns a driver. Raises DriverError if it is not registered."""
         known = self._by_name.get(name)
         if not known:
             raise DriverError(f"DRA driver {name} is not registered")
         return next((driver for driver in reversed(known) if driver.socket.is_connected), known[-1])
 
     async def register(self, name: str, endpoint: Path, versions: Sequence[str]) -> Callable[[], object]:
-        """See `registry.Handler`."""
+        """See `registry.PluginHandler`."""
         if not name:
             raise DriverError("DRA driver name is empty")
         chosen = next((version for version in versions if version in _SERVICES), None)
@@ -86,7 +86,7 @@ class Drivers:
         drivers = self._by_name.setdefault(name, [])
         if any(driver.socket.path == endpoint for driver in drivers):
             raise DriverError(f"endpoint {endpoint} already registered for DRA driver plugin {name}")
-        driver = Driver(name, _SERVICES[chosen], DriverSocket(endpoint, self._clock, partial(self._check, name)))
+        driver = DraDriver(name, _SERVICES[chosen], DriverSocket(endpoint, self._clock, partial(self._check, name)))
         drivers.append(driver)
         tasks = [
             self._tasks.start(driver.socket.keep_connected()),
@@ -106,7 +106,7 @@ class Drivers:
         return remove
 
     async def wipe(self, name: str = "") -> None:
-        """Deletes the ResourceSlices of this node, or only those of a driver. Tries again until it succeeds."""
+        """Deletes the ResourceSlices of this node, or only those of one driver. Retries until it succeeds."""
         selector = f"spec.nodeName={self._node}" + (f",spec.driver={name}" if name else "")
         failures = 0
         while True:
@@ -118,10 +118,10 @@ class Drivers:
                 if isinstance(error, StatusError) and error.code in (403, 404):  # the server does not let nodes do this
                     return
             failures += 1
-            await self._clock.routine.sleep(back_off_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._clock.routine.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
 
     async def close(self) -> None:
-        await end_tasks(self._tasks)
+        await cancel_tasks(self._tasks)
 
     def _check(self, name: str) -> None:
         """Deletes the driver's slices after WIPE_S, unless it is connected again before that."""

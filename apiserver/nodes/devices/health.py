@@ -1,6 +1,6 @@
-"""The health of devices, as drivers report it in a stream. It is shown in the status of the pods that use them.
+"""Tracks the device health that DRA drivers stream, for the status of the pods that use the devices.
 
-Source of the rules: Kubernetes pkg/kubelet/cm/dra/healthinfo.go.
+Upstream: pkg/kubelet/cm/dra/healthinfo.go.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ log = logging.getLogger(__name__)
 SERVICES = ("v1.DRAResourceHealth", "v1beta1.DRAResourceHealth", "v1alpha1.DRAResourceHealth")
 """The services that report the health of devices, by the names that drivers register. Their messages are the same."""
 DEFAULT_TIMEOUT_S = 30
-"""After this time without news, the health of a device is unknown."""
+"""After this time without a report, a device's health is Unknown."""
 RETRY_S = 5.0
 MAX_MESSAGE = 1024
 MAX_DEVICES = 100_000
-"""Of a driver. When it has reported more, only those of its last report are known."""
+"""The maximum number of devices for each driver. Beyond it, only the devices of the last report are kept."""
 _NAMES = {1: "Healthy", 2: "Unhealthy"}
 
 
@@ -33,7 +33,7 @@ class _Health(NamedTuple):
 
 
 class DeviceHealth:
-    """on_change: called with the driver's name."""
+    """The latest health reports. `on_change` is called with the driver's name."""
 
     def __init__(self, clock: TimerClock, on_change: Callable[[str], object]) -> None:
         self._clock = clock

@@ -1,4 +1,4 @@
-"""The devices of one node, as its kubelet sees them."""
+"""The kubelet's device manager, which combines DRA drivers and device plugins."""
 
 from __future__ import annotations
 
@@ -31,16 +31,17 @@ log = logging.getLogger(__name__)
 _Given = TypeVar("_Given", Mount, DeviceNode)
 REGISTRY = "plugins_registry"
 CLEAN_S = 60.0
-"""How often devices are taken from pods that have ended without the kubelet's noticing."""
+"""The interval for releasing the devices of pods that terminated without the kubelet noticing."""
 
 
 class ContainerDevices(NamedTuple):
     """What a container gets for its devices.
 
-    env      variables that the container's own ones replace
-    cdi_env  variables that replace the container's own ones
-    groups   further groups of its programs
-    hooks    programs that should have run before its start, but have not
+    Attributes:
+        env: Environment variables that the container's own variables override.
+        cdi_env: Environment variables that override the container's own.
+        groups: Supplemental groups of its processes.
+        hooks: CDI hooks that should have run before its start, but were skipped.
     """
 
     env: Mapping[str, str] = MappingProxyType({})
@@ -56,14 +57,17 @@ NO_DEVICES = ContainerDevices()
 
 
 class DeviceManager:
-    """Registers drivers, and gives pods their devices.
+    """Registers drivers and allocates devices to pods.
 
-    client     of the API server
-    clock      for delays and time limits
-    node       the name of the node
-    root       the directory for drivers
-    pods       returns the pods whose containers need their devices
-    on_change  set by the kubelet; called when `capacity` has changed, or the health of devices of these pods, by their uids
+    The kubelet sets `on_change`. It is called when `capacity` changes, or with the UIDs of pods whose device health has
+    changed.
+
+    Args:
+        client: A client of the API server.
+        clock: The clock for delays and timeouts.
+        node: The name of the node.
+        root: The directory for drivers.
+        pods: Returns the pods whose containers need their devices.
     """
 
     def __init__(
@@ -97,11 +101,11 @@ class DeviceManager:
                 except OSError as error:
                     log.warning("a service for devices cannot start: %s", error)
             stack.push_async_callback(self.drivers.close)
-            await self.drivers.wipe()  # until drivers register again, nothing can be placed for them
+            await self.drivers.wipe()  # until drivers register again, no pod may be scheduled for them
             await self._registry.run()
 
     async def keep_clean(self) -> None:
-        """Takes the devices from pods that have ended, until cancelled. All pods of the node must be known."""
+        """Releases the devices of terminated pods, until cancelled. All pods of the node must be known."""
         while True:
             running = {pod["metadata"]["uid"] for pod in self._pods()}
             ended = sorted((self.claims.pods() | self.plugins.pods()) - running)
@@ -112,7 +116,7 @@ class DeviceManager:
             await self._clock.routine.sleep(CLEAN_S)
 
     def capacity(self) -> tuple[dict[str, str], dict[str, str]]:
-        """The quantities of extended resources: all devices, and those that can be used."""
+        """Returns the capacity and the allocatable quantities of extended resources."""
         found = self.plugins.capacity()
         return {name: str(all) for name, (all, _) in found.items()}, {
             name: str(well) for name, (_, well) in found.items()
@@ -121,9 +125,9 @@ class DeviceManager:
     # ------------------------------------------------------------------------------------------------ pods
 
     async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
-        """Gives the pod its devices. May be repeated. is_running: whether its containers have already been started.
+        """Gives the pod its devices. It is idempotent. `is_running` tells whether its containers have already started.
 
-        Raises AllocationError if the pod has to be rejected, RuntimeFailure if this can be tried again.
+        Raises DeviceAllocationError if the pod must be rejected, and RuntimeFailure if the call can be retried.
         """
         await self.plugins.allocate(pod, is_running=is_running)
         try:
@@ -157,11 +161,11 @@ class DeviceManager:
         )
 
     def _locate(self, given: _Given) -> _Given:
-        """The same with the path on this machine: a driver may share files of its own directory below /var/lib/kubelet."""
+        """Maps the path to a host path: a driver may share files from its own directory under /var/lib/kubelet."""
         return given._replace(host_path=str(locate(self._root, given.host_path)))
 
     def with_health(self, pod: Object, containers: list[Object]) -> list[Object]:
-        """The containers with the present health of their devices. containers: the pod's containerStatuses."""
+        """Returns the pod's containerStatuses with the current health of their devices."""
         uid = pod["metadata"]["uid"]
         if not pod["spec"].get("resourceClaims") and not self.plugins.holds(uid):
             return containers
@@ -185,7 +189,9 @@ class DeviceManager:
         ]
 
     async def release(self, uid: str) -> None:
-        """Called when no container of the pod runs any more. Raises RuntimeFailure; the call then has to be repeated."""
+        """Releases the devices after all containers of the pod have exited. After a RuntimeFailure, the caller must
+        retry.
+        """
         self.plugins.release(uid)
         try:
             await self.claims.release(uid)

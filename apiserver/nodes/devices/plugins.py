@@ -1,11 +1,12 @@
-"""Device plugins: drivers whose devices are extended resources of the node, such as "example.com/gpu: 8".
+"""The kubelet's side of the device plugin API, for extended resources such as "example.com/gpu: 8".
 
     plugin ─ Register ─► kubelet.sock ─► ListAndWatch ─► the node's capacity
     pod ─► allocate: chooses devices for each container, and calls Allocate ─► what the container needs
 
-The file STATE survives the kubelet, so that running pods keep their devices. Plugins that see a new kubelet.sock register again.
+The checkpoint file STATE survives a kubelet restart, so running pods keep their devices. Plugins register again when
+they see a new kubelet.sock.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/cm/devicemanager.
+Upstream: pkg/kubelet/cm/devicemanager.
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ from pathlib import Path
 from typing import TypeVar
 
 from apiserver.client import Object, TimerClock
-from apiserver.nodes.devices.sockets import DriverError, DriverSocket, Message, serve
+from apiserver.nodes.devices.sockets import DriverError, DriverSocket, ProtoMessage, serve
 from apiserver.nodes.runtimes import read_beneath
 from apiserver.objects.meta import check_qualified_name, int_value
 from apiserver.objects.placement import is_native
 from kvcluster import pb
 from kvcluster.process.private_dir import write_private_file
-from kvcluster.process.tasks import Tasks, end_tasks
-from kvcluster.wire import UNARY, Method, ServiceCall, codes
+from kvcluster.process.tasks import Tasks, cancel_tasks
+from kvcluster.wire import UNARY, RpcMethod, ServiceCall, codes
 
 log = logging.getLogger(__name__)
 
@@ -36,25 +37,29 @@ SOCKET = "kubelet.sock"
 STATE = "kubelet_internal_checkpoint"
 MAX_STATE_BYTES = 64 * 1024 * 1024
 GONE_S = 300.0
-"""How long the node still has the resource of a plugin that has ended."""
+"""The grace period during which the node keeps the resource of a stopped plugin."""
 CONNECT_S = 10.0
 """How long after its registration a plugin may begin to listen."""
 CALL_S = 45.0
 MAX_RESOURCES = 1000
-"""Further resources are rejected."""
+"""The maximum number of resources. Further ones are rejected."""
 _SERVICE = f"/{VERSION}.DevicePlugin/"
-_Answer = TypeVar("_Answer")
+_Response = TypeVar("_Answer")
 
 
-class AllocationError(Exception):
+class DeviceAllocationError(Exception):
     """A pod cannot get its devices and is rejected. The text is for its status."""
 
 
 @dataclass(slots=True)
-class Resource:
-    """An extended resource. healthy: whether each device can be used, by its id. nodes: their NUMA nodes.
+class ExtendedResource:
+    """An extended resource that a device plugin provides.
 
-    plugin: None if none has registered since the kubelet started. ended_s: when the plugin ended; None: it runs.
+    Attributes:
+        healthy: Whether each device is usable, by device ID.
+        nodes: The NUMA nodes of each device.
+        plugin: None if no plugin has registered since the kubelet started.
+        ended_s: When the plugin stopped, or None while it runs.
     """
 
     name: str
@@ -70,13 +75,13 @@ Allocated = dict[tuple[str, str], tuple[Sequence[str], pb.AllocatedDevices]]
 
 
 class DevicePlugins:
-    """directory: contains the sockets. on_change: called with a resource whose devices or their health have changed."""
+    """The device plugins with sockets in `directory`. `on_change` is called with a resource whose devices have changed."""
 
     def __init__(self, clock: TimerClock, directory: Path, on_change: Callable[[str], object]) -> None:
         self._clock = clock
         self._directory = directory
         self._on_change = on_change
-        self._resources: dict[str, Resource] = {}
+        self._resources: dict[str, ExtendedResource] = {}
         self._pods: dict[str, Allocated] = {}
         self._tasks = Tasks()
         self._read_state()
@@ -87,18 +92,18 @@ class DevicePlugins:
     async def serving(self) -> AsyncIterator[None]:
         """Accepts plugins at kubelet.sock. Raises OSError."""
         self._directory.mkdir(parents=True, exist_ok=True)
-        for path in self._directory.iterdir():  # plugins that see the end of their socket register again
+        for path in self._directory.iterdir():  # plugins register again when their socket is removed
             if path.is_socket():
                 path.unlink(missing_ok=True)
-        methods = {f"/{VERSION}.Registration/Register".encode(): Method(UNARY, self._on_register)}
+        methods = {f"/{VERSION}.Registration/Register".encode(): RpcMethod(UNARY, self._on_register)}
         try:
             async with serve(self._directory / SOCKET, methods):
                 yield
         finally:
-            await end_tasks(self._tasks)
+            await cancel_tasks(self._tasks)
 
     def _on_register(self, call: ServiceCall, payload: bytes) -> None:
-        async def answer() -> None:
+        async def respond() -> None:
             try:
                 request = pb.RegisterPlugin.FromString(payload)
                 await self.register(
@@ -110,10 +115,10 @@ class DevicePlugins:
             else:
                 call.reply(b"")
 
-        self._tasks.start(answer())
+        self._tasks.start(respond())
 
     async def register(self, name: str, endpoint: Path, versions: Sequence[str]) -> Callable[[], object]:
-        """See `registry.Handler`. A later plugin for the same resource replaces this one."""
+        """See `registry.PluginHandler`. A later plugin for the same resource replaces this one."""
         if VERSION not in versions:
             wanted = f"Supported version is {[VERSION]}"
             raise DriverError(f'requested API version "{",".join(versions)}" is not supported by kubelet. {wanted}')
@@ -130,7 +135,7 @@ class DevicePlugins:
             plugin.close()
             raise
         if name not in self._resources:
-            self._resources[name] = Resource(name)
+            self._resources[name] = ExtendedResource(name)
             self._write_state()
         resource = self._resources[name]
         old = resource.plugin
@@ -142,15 +147,15 @@ class DevicePlugins:
         following = self._tasks.start(self._follow(resource, plugin))
         return following.cancel
 
-    async def _follow(self, resource: Resource, plugin: DriverSocket) -> None:
+    async def _follow(self, resource: ExtendedResource, plugin: DriverSocket) -> None:
         """Keeps the devices of a resource up to date until its plugin ends."""
         try:
-            async for answer in plugin.follow(_SERVICE + "ListAndWatch", pb.DevicesEmpty(), pb.PluginDevices):
+            async for response in plugin.follow(_SERVICE + "ListAndWatch", pb.DevicesEmpty(), pb.PluginDevices):
                 if resource.plugin is not plugin:
                     return
-                resource.healthy = {device.ID: device.health == "Healthy" for device in answer.devices}
+                resource.healthy = {device.ID: device.health == "Healthy" for device in response.devices}
                 resource.nodes = {
-                    device.ID: tuple(node.ID for node in device.topology.nodes) for device in answer.devices
+                    device.ID: tuple(node.ID for node in device.topology.nodes) for device in response.devices
                 }
                 self._on_change(resource.name)
         except DriverError as error:
@@ -172,13 +177,16 @@ class DevicePlugins:
             found[resource.name] = (0, 0) if is_gone else (len(resource.healthy), sum(resource.healthy.values()))
         return found
 
-    def resources(self) -> Iterable[Resource]:
+    def resources(self) -> Iterable[ExtendedResource]:
         return self._resources.values()
 
     # ------------------------------------------------------------------------------------------------ pods
 
     async def allocate(self, pod: Object, *, is_running: bool = False) -> None:
-        """Gives the pod's containers their devices, once. is_running: they already have them. Raises AllocationError."""
+        """Allocates devices to the pod's containers, once. With `is_running`, they already have them.
+
+        Raises DeviceAllocationError.
+        """
         uid = pod["metadata"]["uid"]
         if not self._resources or is_running or uid in self._pods:
             return
@@ -193,7 +201,7 @@ class DevicePlugins:
             for container, name, count in needs:
                 again, key = free_again.setdefault(name, []), (container["name"], name)
                 ids = await self._choose(self._resources[name], count, again)
-                mine[key] = ids, pb.AllocatedDevices()  # now, because others choose while the plugin works
+                mine[key] = ids, pb.AllocatedDevices()  # reserved now, because other pods allocate during the call
                 mine[key] = ids, await self._ask(self._resources[name], ids)
                 has_ended = container in (pod["spec"].get("initContainers") or ()) and "restartPolicy" not in container
                 others = [id for id in again if id not in ids]
@@ -201,7 +209,7 @@ class DevicePlugins:
         except BaseException as error:
             self._pods.pop(uid, None)
             if isinstance(error, DriverError):
-                raise AllocationError(f"Allocate failed due to {error}, which is unexpected") from error
+                raise DeviceAllocationError(f"Allocate failed due to {error}, which is unexpected") from error
             raise
         self._write_state()
 
@@ -211,7 +219,7 @@ class DevicePlugins:
             (name, int_value(limits[name])) for name in limits if name in self._resources and int_value(limits[name])
         )
 
-    async def _choose(self, resource: Resource, count: int, again: Sequence[str]) -> list[str]:
+    async def _choose(self, resource: ExtendedResource, count: int, again: Sequence[str]) -> list[str]:
         """Chooses devices that no other pod has, first those in `again`. Raises DriverError."""
         healthy = [id for id, is_healthy in resource.healthy.items() if is_healthy]
         if not healthy:
@@ -221,11 +229,11 @@ class DevicePlugins:
             request = pb.PreferredDevices(
                 available_ids=[*kept, *self._free(resource, healthy)], must_include_ids=kept, allocation_size=count
             )
-            answer = await _call(
+            response = await _call(
                 resource, "GetPreferredAllocation", pb.PreferredAllocationRequest(container_requests=[request]),
                 pb.PreferredAllocationResponse,
             )  # fmt: skip
-            preferred = [id for response in answer.container_responses[:1] for id in response.ids]
+            preferred = [id for each in response.container_responses[:1] for id in each.ids]
         free = self._free(resource, healthy)  # again, because others may have got some meanwhile
         if len(kept) + len(free) < count:
             amounts = f"Requested: {count - len(kept)}, Available: {len(free)}"
@@ -233,7 +241,7 @@ class DevicePlugins:
         order = [*kept, *(id for id in preferred if id in free), *free]
         return list(dict.fromkeys(order))[:count]
 
-    def _free(self, resource: Resource, healthy: Iterable[str]) -> list[str]:
+    def _free(self, resource: ExtendedResource, healthy: Iterable[str]) -> list[str]:
         used = {
             id
             for pod in self._pods.values()
@@ -243,12 +251,12 @@ class DevicePlugins:
         }
         return [id for id in healthy if id not in used]
 
-    async def _ask(self, resource: Resource, ids: Sequence[str]) -> pb.AllocatedDevices:
+    async def _ask(self, resource: ExtendedResource, ids: Sequence[str]) -> pb.AllocatedDevices:
         request = pb.AllocateRequest(container_requests=[pb.DeviceIds(ids=ids)])
-        answer = await _call(resource, "Allocate", request, pb.AllocateResponse)
-        if not answer.container_responses:
+        response = await _call(resource, "Allocate", request, pb.AllocateResponse)
+        if not response.container_responses:
             raise DriverError("no containers return in allocation response")
-        return answer.container_responses[0]
+        return response.container_responses[0]
 
     async def start(self, pod: Object, container: Object) -> list[pb.AllocatedDevices]:
         """What the container needs for its devices. Called before each start. Raises DriverError."""
@@ -308,7 +316,9 @@ class DevicePlugins:
         file = self._directory / STATE
         try:
             found = json.loads(read_beneath(str(self._directory), STATE, MAX_STATE_BYTES))
-            self._resources = {name: Resource(name, ended_s=self._clock.monotonic_s()) for name in found["resources"]}
+            self._resources = {
+                name: ExtendedResource(name, ended_s=self._clock.monotonic_s()) for name in found["resources"]
+            }
             self._pods = {
                 uid: {
                     (container, name): (ids, pb.AllocatedDevices.FromString(b64decode(needed)))
@@ -322,10 +332,12 @@ class DevicePlugins:
             log.warning("%s cannot be read: %r", file, error)
 
 
-async def _call(resource: Resource, method: str, request: Message, answer: type[_Answer]) -> _Answer:
+async def _call(
+    resource: ExtendedResource, method: str, request: ProtoMessage, response_type: type[_Response]
+) -> _Response:
     if resource.plugin is None:
         raise DriverError(f"endpoint not found in cache for a registered resource: {resource.name}")
-    return await resource.plugin.call(_SERVICE + method, request, answer, CALL_S)
+    return await resource.plugin.call(_SERVICE + method, request, response_type, CALL_S)
 
 
 def _containers(pod: Object) -> list[Object]:

@@ -1,6 +1,6 @@
-"""Tells monitoring agents, at the socket pod-resources/kubelet.sock, which container uses which device.
+"""The PodResources API at pod-resources/kubelet.sock, which tells monitoring agents who uses which device.
 
-Source of the rules: Kubernetes pkg/kubelet/apis/podresources.
+Upstream: pkg/kubelet/apis/podresources.
 """
 
 from __future__ import annotations
@@ -9,15 +9,15 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from apiserver.client import Object
-from apiserver.nodes.devices.claims import Claims, Device
-from apiserver.nodes.devices.plugins import DevicePlugins, Resource
+from apiserver.nodes.devices.claims import Claims, PreparedDevice
+from apiserver.nodes.devices.plugins import DevicePlugins, ExtendedResource
 from apiserver.nodes.devices.sockets import DriverError
 from kvcluster import pb
-from kvcluster.wire import UNARY, Method, Methods, ServiceCall, codes
+from kvcluster.wire import UNARY, Methods, RpcMethod, ServiceCall, codes
 
 
 class PodResources:
-    """pods: returns those that run."""
+    """Serves the PodResources API. `pods` returns the running pods."""
 
     def __init__(self, claims: Claims, plugins: DevicePlugins, pods: Callable[[], Iterable[Object]]) -> None:
         self._claims = claims
@@ -27,7 +27,8 @@ class PodResources:
     def methods(self) -> Methods:
         responses = {"List": self._list, "Get": self._get, "GetAllocatableResources": self._get_allocatable}
         return {
-            f"/v1.PodResourcesLister/{name}".encode(): Method(UNARY, response) for name, response in responses.items()
+            f"/v1.PodResourcesLister/{name}".encode(): RpcMethod(UNARY, response)
+            for name, response in responses.items()
         }
 
     def _list(self, call: ServiceCall, payload: bytes) -> None:
@@ -83,13 +84,13 @@ class PodResources:
             ],
         )
 
-    def _find_claimed(self, pod: Object, container: Object) -> dict[str, list[Device]]:
+    def _find_claimed(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
         with suppress(DriverError):  # its claims are not prepared yet
             return self._claims.devices(pod, container)
         return {}
 
 
-def _device(name: str, resource: Resource | None, id: str) -> pb.ContainerDevices:
+def _device(name: str, resource: ExtendedResource | None, id: str) -> pb.ContainerDevices:
     nodes = resource.nodes.get(id, ()) if resource is not None else ()
     topology = pb.DeviceTopology(nodes=[pb.NumaNode(ID=node) for node in nodes]) if nodes else None
     return pb.ContainerDevices(resource_name=name, device_ids=[id], topology=topology)

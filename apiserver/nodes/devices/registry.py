@@ -1,4 +1,4 @@
-"""Registers the drivers that have a socket in the directory plugins_registry.
+"""Kubelet plugin registration: registers the drivers that have a socket in the directory plugins_registry.
 
     new socket ─► GetInfo ─► a handler for this type of driver ─► NotifyRegistrationStatus ─► until the socket is gone
 
@@ -17,20 +17,20 @@ from typing import Protocol
 from apiserver.client import TimerClock
 from apiserver.nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.process.tasks import end_tasks
-from kvcluster.timing.clock import back_off_s
+from kvcluster.process.tasks import cancel_tasks
+from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
 SCAN_S = 1.0
 MAX_SOCKETS = 1000
-"""Further sockets are ignored."""
+"""The maximum number of sockets. Further ones are ignored."""
 CALL_S = 5.0
 FIRST_RETRY_S = 0.5
 LAST_RETRY_S = 122.0
 
 
-class Handler(Protocol):
+class PluginHandler(Protocol):
     """Registers drivers of one type."""
 
     async def __call__(self, name: str, endpoint: Path, versions: Sequence[str]) -> Callable[[], object]:
@@ -38,10 +38,12 @@ class Handler(Protocol):
 
 
 class DriverRegistry:
-    """directory: contains the sockets. handlers: by type. locate: the path on this machine of a path that a driver names."""
+    """Watches `directory` for sockets. `handlers` is keyed by plugin type; `locate` maps a driver's path to a host
+    path.
+    """
 
     def __init__(
-        self, directory: Path, clock: TimerClock, handlers: Mapping[str, Handler], locate: Callable[[str], Path]
+        self, directory: Path, clock: TimerClock, handlers: Mapping[str, PluginHandler], locate: Callable[[str], Path]
     ) -> None:
         self._directory = directory
         self._clock = clock
@@ -60,10 +62,10 @@ class DriverRegistry:
                     tasks[socket] = asyncio.create_task(self._serve(socket[0]))
                 await self._clock.routine.sleep(SCAN_S)
         finally:
-            await end_tasks(tasks.values())
+            await cancel_tasks(tasks.values())
 
     def _scan(self) -> set[tuple[Path, int, int]]:
-        """The sockets. A new one with an old name differs in its number or time."""
+        """Lists the sockets with inode and modification time, which tell a new socket from an old one of the same name."""
         found = set()
         for path in sorted(self._directory.glob("[!.]*"))[:MAX_SOCKETS]:
             try:
@@ -89,7 +91,7 @@ class DriverRegistry:
             finally:
                 socket.close()
             failures += 1
-            await self._clock.routine.sleep(back_off_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._clock.routine.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
         try:
             await asyncio.Event().wait()
         finally:

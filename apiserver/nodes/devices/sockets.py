@@ -1,4 +1,4 @@
-"""gRPC on unix sockets, in both directions: calls of drivers, and the services that drivers and monitoring agents call."""
+"""gRPC over unix sockets: a client for drivers, and a server for the kubelet's own services."""
 
 from __future__ import annotations
 
@@ -22,34 +22,35 @@ from kvcluster.wire import CLIENT_LIMITS, Methods, ServerConnection, codes
 log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 100
-"""Of one service. More are closed at once."""
+"""The maximum number of connections to one service. Further ones are closed at once."""
 RECONNECT_S = 1.0
 LIMITS = replace(CLIENT_LIMITS, max_message_bytes=4 * 1024 * 1024)
-"""Drivers cannot send more at once, as in Kubernetes. The call then fails with RESOURCE_EXHAUSTED."""
+"""The maximum message size, as in Kubernetes. A larger message fails the call with RESOURCE_EXHAUSTED."""
 _CODES: dict[type[Exception], int] = {
     UnimplementedError: codes.UNIMPLEMENTED,
     RequestTooLargeError: codes.RESOURCE_EXHAUSTED,
 }
-"""The gRPC codes of errors that do not have theirs."""
+"""The gRPC status codes for errors that carry none."""
 
 
 class DriverError(Exception):
-    """A driver rejected a call, did not answer it, or answered it wrongly. The text is for events."""
+    """A driver rejected a call, did not respond, or sent an invalid response. The message is used in events."""
 
 
-class Message(Protocol):
+class ProtoMessage(Protocol):
     def SerializeToString(self) -> bytes: ...
 
 
-_Answer = TypeVar("_Answer")
+_Response = TypeVar("_Answer")
 
 
 class DriverSocket:
-    """Calls one driver.
+    """A gRPC client of one driver.
 
-    path       of its unix socket
-    clock      for time limits
-    on_change  called when the connection is made or lost
+    Args:
+        path: The path of its unix socket.
+        clock: The clock for timeouts.
+        on_change: Called when the connection is established or lost.
     """
 
     def __init__(self, path: Path, clock: TimerClock, on_change: Callable[[], object] = lambda: None) -> None:
@@ -64,23 +65,25 @@ class DriverSocket:
     def is_connected(self) -> bool:
         return self._channel is not None and self._channel.is_usable
 
-    async def call(self, method: str, request: Message, answer: type[_Answer], limit_s: float) -> _Answer:
-        """method: "/SERVICE/METHOD". Raises DriverError."""
+    async def call(
+        self, method: str, request: ProtoMessage, response_type: type[_Response], limit_s: float
+    ) -> _Response:
+        """Makes a unary call. `method` is "/SERVICE/METHOD". Raises DriverError."""
         try:
             async with _time_limit(self._clock, limit_s):
                 channel = await self._connect()
                 response = await channel.call(method, request.SerializeToString())
-            return answer.FromString(response)  # type: ignore[attr-defined]
+            return response_type.FromString(response)  # type: ignore[attr-defined]
         except TimeoutError:
-            raise DriverError(f"rpc error: code = DeadlineExceeded desc = no answer within {limit_s:g} s") from None
+            raise DriverError(f"rpc error: code = DeadlineExceeded desc = no response within {limit_s:g} s") from None
         except KvClusterError as error:
             code: int = getattr(error, "code", None) or _CODES.get(type(error), codes.UNAVAILABLE)
             name = codes.NAMES[code] if code < len(codes.NAMES) else f"Code({code})"
             raise DriverError(f"rpc error: code = {name} desc = {error}") from error
         except Exception as error:  # protobuf's errors have no common class
-            raise DriverError(f"the answer to {method} cannot be decoded: {error}") from error
+            raise DriverError(f"the response to {method} cannot be decoded: {error}") from error
 
-    async def follow(self, method: str, request: Message, kind: type[_Answer]) -> AsyncIterator[_Answer]:
+    async def follow(self, method: str, request: ProtoMessage, kind: type[_Response]) -> AsyncIterator[_Response]:
         """The messages of a stream, until the driver ends it. Each replaces the ones before: only the newest waits.
 
         Raises DriverError.
@@ -103,7 +106,7 @@ class DriverSocket:
             stream.cancel()
 
     async def wait(self, limit_s: float) -> None:
-        """Connects. For up to limit_s, the driver may not listen yet. Raises DriverError."""
+        """Connects, and waits up to `limit_s` for the driver to listen. Raises DriverError."""
         until_s = self._clock.monotonic_s() + limit_s
         while True:
             try:
@@ -115,7 +118,7 @@ class DriverSocket:
             await self._clock.routine.sleep(RECONNECT_S)
 
     async def keep_connected(self) -> None:
-        """Connects, and again after each loss, until cancelled."""
+        """Connects, and reconnects after each disconnect, until cancelled."""
         while True:
             with suppress(KvClusterError):
                 await self._connect()
@@ -162,7 +165,7 @@ class _Newest:
         self._changed.set()
 
     async def get(self) -> bytes | None:
-        """None: the stream has ended. Raises DriverError if it has failed."""
+        """Returns the next message, or None at the end of the stream. Raises DriverError if the stream has failed."""
         await self._changed.wait()
         message, self._message = self._message, None
         if message is None and self._error is not None:
@@ -185,7 +188,7 @@ async def _time_limit(clock: TimerClock, limit_s: float) -> AsyncIterator[None]:
 
 @contextmanager
 def _open_socket(path: Path) -> Iterator[str]:
-    """A short path to an existing socket. Links that a driver has made do not lead to sockets outside of its directory."""
+    """Yields a short path to an existing socket. A driver's symlinks cannot lead to sockets outside its directory."""
     if not os.path.exists("/proc/self/fd"):
         yield str(path)
         return
@@ -200,7 +203,7 @@ def _open_socket(path: Path) -> Iterator[str]:
 
 @contextmanager
 def _short_path(path: Path) -> Iterator[str]:
-    """Another path for a new socket, because that of a unix socket may have only 103 bytes."""
+    """Yields a short alias for a new socket's path, because unix socket paths are limited to 103 bytes."""
     if not os.path.exists("/proc/self/fd"):
         yield str(path)
         return

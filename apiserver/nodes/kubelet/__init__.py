@@ -1,17 +1,19 @@
-"""A kubelet: runs the pods that are bound to one node, on any container runtime (apiserver/nodes/runtimes).
+"""A kubelet, which runs the pods of one node on any container runtime. Upstream: pkg/kubelet.
 
-kubelet             one node: starts a worker for each pod, and removes the remains of deleted ones
-node_agent          registers the node, and reports its status; machine_facts: the resources of this machine
-runtime_view        lists the sandboxes and containers of the runtime
-pod_worker          one pod: carries out the actions of its state machine (apiserver/nodes/pods), and writes its status
-
-configs             builds the runtime's configuration of pods and containers
-volumes             the directories that are mounted; atomic_dir: those whose files come from objects
-images              pulls images, by pull policies and with pull secrets
-handlers            probes and hooks: http, tcp, grpc, exec
-log_files           the logs of containers
-pod_access          serves logs, commands, usage and ports; monitoring: metrics and settings
-secure_port         HTTPS for API servers that cannot use the unix socket, and who may use it
+kubelet        starts a worker for each pod, and cleans up orphaned pods
+node_agent     node registration and node status
+host_facts     the capacity and system information of the host
+runtime_view   relists the runtime's sandboxes and containers, like upstream's PLEG
+pod_worker     runs the actions of one pod's state machine (apiserver/nodes/pods), and writes its status
+configs        builds sandbox and container configurations
+volumes        the volumes of a pod
+atomic_writer  atomic updates of ConfigMap, Secret and projected volumes
+images         image pulls, with pull policies and pull secrets
+handlers       probes and lifecycle hooks
+log_files      reads and rotates container logs
+pod_access     the kubelet API: logs, exec, attach, port-forward and resource usage
+monitoring     metrics, health and configuration endpoints
+secure_port    the HTTPS port, with authentication and authorization
 """
 
 from apiserver.nodes.kubelet.configs import ClusterDns

@@ -24,7 +24,7 @@ DATA = "..data"
 def write_files(directory: Path, files: Mapping[str, File], group: int = -1) -> bool:
     """Replaces the files of the directory. Names may contain "/". Returns whether anything has changed. Raises OSError.
 
-    group: the owner group of the files, which only root may choose; -1: this process's group.
+    `group` is the group that owns the files, which only root may choose. With -1, it is this process's group.
     """
     directory.mkdir(parents=True, exist_ok=True)
     data = directory / DATA

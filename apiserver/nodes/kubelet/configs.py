@@ -1,4 +1,4 @@
-"""Builds the runtime's configuration of a pod and its containers. Pure.
+"""Builds the sandbox and container configurations that the kubelet passes to the runtime. Pure functions.
 
 Source of the rules: Kubernetes pkg/kubelet/kubelet_pods.go, pkg/kubelet/network/dns and pkg/kubelet/kuberuntime.
 """
@@ -12,16 +12,16 @@ from typing import NamedTuple
 
 from apiserver.client import Object
 from apiserver.nodes.devices import ContainerDevices
-from apiserver.nodes.pods import IMAGE, POD, RESOURCES, Failure, expand
+from apiserver.nodes.pods import IMAGE, POD, RESOURCES, ActionFailure, expand
 from apiserver.nodes.runtimes import (
     ContainerConfig,
     DnsConfig,
     Limits,
     Mount,
     PortMapping,
-    Profile,
     SandboxConfig,
     Security,
+    SecurityProfile,
 )
 from apiserver.objects.meta import int_value, milli_value
 
@@ -30,7 +30,7 @@ _OOM_SCORES = {"Guaranteed": -997, "BestEffort": 1000}
 _CONTAINERS = ("initContainers", "containers", "ephemeralContainers")
 DEFAULT_TERMINATION_PATH = "/dev/termination-log"
 SECCOMP_DIR = "/var/lib/kubelet/seccomp"
-"""Where the machine has the seccomp profiles of the type Localhost."""
+"""The host directory with the seccomp profiles of type Localhost."""
 _HOSTS = """# Kubernetes-managed hosts file.
 127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
@@ -42,7 +42,7 @@ fe00::2\tip6-allrouters
 
 
 class ClusterDns(NamedTuple):
-    """server: the address of the cluster's DNS server; "": there is none, and pods use the machine's resolver."""
+    """The cluster's DNS settings. If `server` is "", there is no cluster DNS, and pods use the host's resolver."""
 
     server: str = ""
     domain: str = "cluster.local"
@@ -51,7 +51,7 @@ class ClusterDns(NamedTuple):
 # Sandboxes ------------------------------------------------------------------------------------------------------------
 
 
-def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, machine_dns: DnsConfig) -> SandboxConfig:
+def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, host_dns: DnsConfig) -> SandboxConfig:
     metadata, spec = pod["metadata"], pod["spec"]
     containers = [container for field in _CONTAINERS for container in spec.get(field) or ()]
     sysctls = (spec.get("securityContext") or {}).get("sysctls") or ()
@@ -68,7 +68,7 @@ def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, machi
         shares_processes=bool(spec.get("shareProcessNamespace")),
         needs_own_users=spec.get("hostUsers") is False,
         is_privileged=any((each.get("securityContext") or {}).get("privileged") for each in containers),
-        dns=dns_config(pod, dns, machine_dns),
+        dns=dns_config(pod, dns, host_dns),
         ports=[
             PortMapping(
                 port["containerPort"], port["hostPort"], port.get("protocol") or "TCP", port.get("hostIP") or ""
@@ -99,16 +99,16 @@ def hosts_file(pod: Object, address: str, domain: str) -> str:
     return f"{_HOSTS}{address}\t{full}{name}\n{added}{''.join(aliases)}"
 
 
-def dns_config(pod: Object, cluster: ClusterDns, machine: DnsConfig) -> DnsConfig:
-    """The pod's resolver configuration, by dnsPolicy and dnsConfig. machine: the configuration of the node."""
+def dns_config(pod: Object, cluster: ClusterDns, host: DnsConfig) -> DnsConfig:
+    """Returns the pod's resolver configuration, from dnsPolicy, dnsConfig and the host's configuration."""
     spec, policy = pod["spec"], pod["spec"].get("dnsPolicy") or "ClusterFirst"
     if policy == "None":
         base = DnsConfig()
     elif policy == "Default" or not cluster.server or (policy == "ClusterFirst" and spec.get("hostNetwork")):
-        base = machine
+        base = host
     else:
         zones = [f"{pod['metadata']['namespace']}.svc.{cluster.domain}", f"svc.{cluster.domain}", cluster.domain]
-        base = DnsConfig([cluster.server], [*zones, *machine.searches], ["ndots:5"])
+        base = DnsConfig([cluster.server], [*zones, *host.searches], ["ndots:5"])
     own = spec.get("dnsConfig") or {}
     options = {option.partition(":")[0]: option for option in base.options}
     for each in own.get("options") or ():
@@ -137,7 +137,9 @@ def container_config(
     memory: str,
     given: ContainerDevices,
 ) -> ContainerConfig:
-    """image: the id of the pulled image. env: all variables of the container. memory: the node's. given: its devices."""
+    """Builds a container's configuration from its image ID, its environment, the node's memory and its devices
+    (`given`).
+    """
     security = security_of(pod, container)
     return ContainerConfig(
         container["name"],
@@ -167,9 +169,9 @@ def container_config(
 
 
 def oom_score(pod: Object, container: Object, memory: str) -> int:
-    """Which containers are killed first if the node runs out of memory: those with small requests. memory: the node's.
+    """Returns the oom_score_adj: containers with small requests, relative to the node's `memory`, are killed first.
 
-    Source: Kubernetes pkg/kubelet/qos/policy.go.
+    Upstream: pkg/kubelet/qos/policy.go.
     """
     qos_class = (pod.get("status") or {}).get("qosClass")
     if qos_class in _OOM_SCORES:
@@ -179,7 +181,7 @@ def oom_score(pod: Object, container: Object, memory: str) -> int:
 
 
 def security_of(pod: Object, container: Object) -> Security:
-    """The container's securityContext, completed by the pod's."""
+    """Returns the container's effective securityContext, with defaults from the pod's."""
     shared, own = pod["spec"].get("securityContext") or {}, container.get("securityContext") or {}
     both, capabilities = {**shared, **own}, own.get("capabilities") or {}
     groups = [*(shared.get("supplementalGroups") or ()), *([shared["fsGroup"]] if "fsGroup" in shared else ())]
@@ -200,19 +202,19 @@ def security_of(pod: Object, container: Object) -> Security:
     )
 
 
-def _profile(given: Object | None, directory: str = "") -> Profile | None:
+def _profile(given: Object | None, directory: str = "") -> SecurityProfile | None:
     if given is None:
         return None
     name = given.get("localhostProfile")
-    return Profile(given["type"], directory + name if name else "")
+    return SecurityProfile(given["type"], directory + name if name else "")
 
 
-def find_unsupported(pod: Object) -> Failure | None:
+def find_unsupported(pod: Object) -> ActionFailure | None:
     """Why real nodes cannot run the pod as its spec demands, or None."""
     policy = (pod["spec"].get("securityContext") or {}).get("supplementalGroupsPolicy")
     if policy == "Strict":
         text = "SupplementalGroupsPolicy=Strict is not supported in this node"
-        return Failure("SupplementalGroupsPolicyNotSupported", text)
+        return ActionFailure("SupplementalGroupsPolicyNotSupported", text)
     return None
 
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
 from apiserver.config import KUBERNETES_VERSION
-from apiserver.nodes.pods import NOT_DONE, Failure, find_port
+from apiserver.nodes.pods import NOT_DONE, ActionFailure, find_port
 from apiserver.nodes.reports import os_error_text
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure
 from kvcluster.security.trust import build_client_context
@@ -28,8 +28,8 @@ SERVING = b"\x08\x01"
 TIMED_OUT = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
 
 
-class Target(NamedTuple):
-    """The container that a handler is for. address: the pod's. id: the container's in the runtime. clock: for pauses."""
+class HandlerTarget(NamedTuple):
+    """The container that a handler runs for: its pod's `address`, its runtime `id`, and a `clock` for sleep actions."""
 
     runtime: Runtime
     sandbox_id: str
@@ -39,10 +39,14 @@ class Target(NamedTuple):
     clock: TimerClock
 
 
-async def run_handler(target: Target, handler: Object, timeout_s: float, *, is_hook: bool = False) -> Failure | None:
-    """Returns None if the handler succeeds. timeout_s: 0: none. is_hook: for hooks, every HTTP status is a success."""
+async def run_handler(
+    target: HandlerTarget, handler: Object, timeout_s: float, *, is_hook: bool = False
+) -> ActionFailure | None:
+    """Runs a handler, and returns None if it succeeds. A `timeout_s` of 0 means none. For hooks, any HTTP status
+    succeeds.
+    """
     if "sleep" in handler:
-        return await _pause(target.clock, (handler["sleep"] or {}).get("seconds") or 0, timeout_s)
+        return await _sleep(target.clock, (handler["sleep"] or {}).get("seconds") or 0, timeout_s)
     try:
         async with asyncio.timeout(timeout_s or None):
             if "exec" in handler:
@@ -60,24 +64,24 @@ async def run_handler(target: Target, handler: Object, timeout_s: float, *, is_h
             return None
     except TimeoutError:
         if "exec" in handler:
-            return Failure("", f'command "{" ".join(handler["exec"].get("command") or ())}" timed out')
-        return Failure("", f"{_place(target, handler)}: {TIMED_OUT}")
+            return ActionFailure("", f'command "{" ".join(handler["exec"].get("command") or ())}" timed out')
+        return ActionFailure("", f"{_place(target, handler)}: {TIMED_OUT}")
     except OSError as error:
         text = os_error_text(error)
         _, _, where = _place(target, handler).rpartition("//")
         dial = f"dial tcp {where.partition('/')[0]}: connect: {text}"
-        return Failure("", f"{_place(target, handler)}: {dial}" if "httpGet" in handler else dial)
+        return ActionFailure("", f"{_place(target, handler)}: {dial}" if "httpGet" in handler else dial)
     except (RuntimeFailure, ValueError) as error:
-        return Failure(NOT_DONE, str(error))
+        return ActionFailure(NOT_DONE, str(error))
 
 
-async def _pause(clock: TimerClock, seconds: float, timeout_s: float) -> Failure | None:
+async def _sleep(clock: TimerClock, seconds: float, timeout_s: float) -> ActionFailure | None:
     is_too_long = 0 < timeout_s < seconds
     await clock.sleep(timeout_s if is_too_long else seconds)
-    return Failure("", "the pause is longer than the time for the hook") if is_too_long else None
+    return ActionFailure("", "the pause is longer than the time for the hook") if is_too_long else None
 
 
-async def _run_command(target: Target, command: Sequence[str]) -> Failure | None:
+async def _run_command(target: HandlerTarget, command: Sequence[str]) -> ActionFailure | None:
     running = await target.runtime.exec(target.id, command)
     try:
         streams = [running.stdout] + ([running.stderr] if running.stderr is not None else [])
@@ -85,7 +89,7 @@ async def _run_command(target: Target, command: Sequence[str]) -> Failure | None
         exit_code = await running.wait()
     finally:
         await running.close()
-    return Failure("", b"".join(outputs).decode("utf-8", "replace")) if exit_code else None
+    return ActionFailure("", b"".join(outputs).decode("utf-8", "replace")) if exit_code else None
 
 
 async def _read_some(stream: asyncio.StreamReader) -> bytes:
@@ -96,7 +100,7 @@ async def _read_some(stream: asyncio.StreamReader) -> bytes:
     return kept
 
 
-async def _get(target: Target, http: Object) -> Failure | None:
+async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
     port, host = find_port(target.container, http), http.get("host") or ""
     headers = {
         "Host": f"{host or target.address}:{port}",
@@ -119,12 +123,12 @@ async def _get(target: Target, http: Object) -> Failure | None:
     status = first.split()
     if len(status) < 2 or not status[0].startswith(b"HTTP/") or not status[1].isdigit():
         text = first.decode("utf-8", "replace").strip()
-        return Failure("", f'{_place(target, {"httpGet": http})}: malformed HTTP response "{text}"')
+        return ActionFailure("", f'{_place(target, {"httpGet": http})}: malformed HTTP response "{text}"')
     code = int(status[1])
-    return None if 200 <= code < 400 else Failure("", f"HTTP probe failed with statuscode: {code}")
+    return None if 200 <= code < 400 else ActionFailure("", f"HTTP probe failed with statuscode: {code}")
 
 
-async def _ask_health(target: Target, grpc: Object) -> Failure | None:
+async def _ask_health(target: HandlerTarget, grpc: Object) -> ActionFailure | None:
     """Calls Health.Check. Field 1 of the request is the service's name, field 1 of the response its status."""
     from google.protobuf.wrappers_pb2 import StringValue  # here, because protobuf takes 0.1 s to load
 
@@ -145,11 +149,15 @@ async def _ask_health(target: Target, grpc: Object) -> Failure | None:
         writer.close()
     outcome = response.result()
     if outcome.code == codes.OK:
-        return None if outcome.payload == SERVING else Failure("", 'service unhealthy (responded with "NOT_SERVING")')
-    return Failure("", f"error: health rpc probe failed: {outcome.text}")
+        return (
+            None
+            if outcome.payload == SERVING
+            else ActionFailure("", 'service unhealthy (responded with "NOT_SERVING")')
+        )
+    return ActionFailure("", f"error: health rpc probe failed: {outcome.text}")
 
 
-def _place(target: Target, handler: Object) -> str:
+def _place(target: HandlerTarget, handler: Object) -> str:
     """The destination of a request, as at the beginning of Go's error texts."""
     kind = next(kind for kind in ("httpGet", "tcpSocket", "grpc") if kind in handler)
     place = handler[kind]

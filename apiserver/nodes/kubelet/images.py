@@ -1,4 +1,4 @@
-"""Gets the image of a container, by its pull policy, and records Kubernetes' events about it.
+"""Pulls a container's image according to its pull policy, and records the same events as the kubelet.
 
 Source of the texts: Kubernetes pkg/kubelet/images.
 """

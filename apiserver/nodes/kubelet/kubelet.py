@@ -29,14 +29,14 @@ from apiserver.client import (
 )
 from apiserver.nodes.devices import DIR_ANNOTATION, DRIVERS, DeviceManager
 from apiserver.nodes.kubelet.configs import ClusterDns, find_unsupported
+from apiserver.nodes.kubelet.host_facts import MAX_PODS, read_capacity
 from apiserver.nodes.kubelet.log_files import MAX_FILE_BYTES, rotate
-from apiserver.nodes.kubelet.machine_facts import MAX_PODS, read_capacity
 from apiserver.nodes.kubelet.node_agent import NodeAgent, NodeIdentity
-from apiserver.nodes.kubelet.pod_worker import PodWorker, Tools
+from apiserver.nodes.kubelet.pod_worker import PodWorker, WorkerContext
 from apiserver.nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.nodes.kubelet.secure_port import Check, SecurePort
-from apiserver.nodes.pods import MIN_GRACE_S, Failure, Host, Sources
-from apiserver.nodes.reports import find_objection, find_resize_objection, resize_rank
+from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, HostInfo, Sources
+from apiserver.nodes.reports import find_rejection, find_resize_rejection, resize_rank
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement import allocated_spec
@@ -48,16 +48,17 @@ LOG_CHECK_S = 10.0
 
 
 class Kubelet:
-    """`run` registers the node and works until it is cancelled. The pods then continue to run.
+    """The kubelet of one node. `run` registers the node and runs until it is cancelled. Pods keep running after that.
 
-    client         of the API server
-    runtime        runs the containers
-    identity       properties of the Node
-    root           a directory for volumes and logs; a later kubelet of this node needs the same one
-    clock          for delays, and the times in the objects
-    dns            what pods use to resolve names; None: the machine's resolver
-    capacity       resources that differ from those of this machine, as quantities
-    max_log_bytes  the length at which a new log file is begun (containerLogMaxSize)
+    Args:
+        client: A client of the API server.
+        runtime: The container runtime.
+        identity: The properties of the Node.
+        root: The directory for volumes and logs. A restarted kubelet needs the same one.
+        clock: Supplies delays and timestamps.
+        dns: The cluster DNS. With None, pods use the host's resolver.
+        capacity: Resource quantities that override those of the host.
+        max_log_bytes: The size at which a log file is rotated (containerLogMaxSize).
     """
 
     def __init__(
@@ -86,7 +87,9 @@ class Kubelet:
         self._mirrors: set[str] = set()  # uids of mirror pods, which never run, even if they lose their annotation
 
     async def run(self) -> None:
-        """Raises StatusError if the API server rejects the node, and OSError if this machine does not have `identity.host`."""
+        """Runs the kubelet. Raises StatusError if the node is rejected, and OSError if `identity.host` is not a local
+        address.
+        """
         socket, identity = KubeletSocket(), self._identity
         port = SecurePort(self._client, identity.name, identity.host) if identity.host else None
         try:
@@ -138,9 +141,9 @@ class Kubelet:
         view = RuntimeView(self.runtime, self._clock, self._runtime_changed)
         runtime_name, _ = await self.runtime.version()
         async with Sources(self._client, self._clock) as sources, informers, asyncio.TaskGroup() as group:
-            self._tools = Tools(
+            self._context = WorkerContext(
                 self._client, self.runtime, self._clock, recorder, sources, services, view, self._root,
-                Host(self._identity.address, runtime_name), self._dns, devices, capacity,
+                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity,
             )  # fmt: skip
             self._group = group
             group.create_task(view.run())
@@ -178,18 +181,18 @@ class Kubelet:
         if is_mirror(pod) or uid in self._mirrors:
             self._mirrors.add(uid)
             return
-        worker = PodWorker(pod, self._tools, self._pod_ended)
+        worker = PodWorker(pod, self._context, self._pod_ended)
         if uid in self._contents:
             self._check_resize(worker, pod)
         elif not worker.machine.is_over:
-            objection = find_unsupported(pod) or find_objection(pod, self._others(uid), self._allocatable())
-            if objection is not None:
-                worker.machine.reject(Failure(*objection))
+            rejection = find_unsupported(pod) or find_rejection(pod, self._others(uid), self._allocatable())
+            if rejection is not None:
+                worker.machine.reject(ActionFailure(*rejection))
         self.workers[uid] = worker
         worker.on_runtime_change(self._contents.get(uid) or PodContents([], []))
 
     def _allocatable(self) -> dict[str, str]:
-        return {**self._tools.allocatable, **self._tools.devices.capacity()[1]}
+        return {**self._context.allocatable, **self._context.devices.capacity()[1]}
 
     def _running(self) -> list[Object]:
         return [worker.machine.pod for worker in self.workers.values() if not worker.machine.is_over]
@@ -206,12 +209,12 @@ class Kubelet:
         return others
 
     def _check_resize(self, worker: PodWorker, pod: Object) -> None:
-        """Decides whether the pod can get the resources of its spec, if it has others at present."""
+        """Admits, defers or rejects a pending resize of the pod."""
         size = worker.machine.size
         size.update(pod)
-        size.objection = None
+        size.rejection = None
         if size.is_resized:
-            size.objection = find_resize_objection(pod, self._others(worker.uid), self._allocatable())
+            size.rejection = find_resize_rejection(pod, self._others(worker.uid), self._allocatable())
 
     def _pod_gone(self, pod: Object) -> None:
         self._mirrors.discard(pod["metadata"]["uid"])
@@ -233,7 +236,7 @@ class Kubelet:
         self._retry_resizes()  # another pod may have ended
 
     def _retry_resizes(self) -> None:
-        waiting = [worker for worker in self.workers.values() if worker.machine.size.objection is not None]
+        waiting = [worker for worker in self.workers.values() if worker.machine.size.rejection is not None]
         for worker in sorted(waiting, key=lambda worker: resize_rank(worker.machine.pod)):
             self._check_resize(worker, worker.machine.pod)
             worker.reconcile()

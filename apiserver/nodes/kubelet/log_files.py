@@ -30,9 +30,9 @@ MAX_FILES = 5
 async def read_log(
     path: Path, query: LogQuery, clock: TimerClock, is_running: Callable[[], bool], piece_bytes: int = PIECE_BYTES
 ) -> AsyncIterator[bytes]:
-    """Yields the requested lines. is_running: whether the container may still write, for `follow`. Raises FileNotFoundError.
+    """Yields the requested lines, reading `piece_bytes` at a time. Raises FileNotFoundError.
 
-    piece_bytes: how much is read at once.
+    For `follow`, `is_running` tells whether the container may still write.
     """
     reader = _Formatter(query)
     file = path.open("rb")
@@ -113,9 +113,9 @@ def _is_rotated(file: BinaryIO, path: Path) -> bool:
 
 
 def rotate(path: Path, now: str, max_bytes: int = MAX_FILE_BYTES) -> bool:
-    """Renames a file that is longer than this, and removes the oldest files. now: the time, for the new name.
+    """Rotates a file that exceeds `max_bytes`, and removes the oldest files. `now` is the timestamp for the new name.
 
-    Returns whether the file was renamed, so that the runtime has to open a new one.
+    Returns whether the file was renamed, in which case the runtime must reopen the log.
     """
     if not path.exists() or path.stat().st_size < max_bytes:
         return False
@@ -126,7 +126,7 @@ def rotate(path: Path, now: str, max_bytes: int = MAX_FILE_BYTES) -> bool:
 
 
 def read_message(path: Path, log_file: Path, spec: Object, exit_code: int) -> str:
-    """The message, or "". path: the file of the message."""
+    """Returns the termination message from the file at `path`, or ""."""
     message = _read_end(path, MAX_MESSAGE)
     if message or not exit_code or spec.get("terminationMessagePolicy") != "FallbackToLogsOnError":
         return message

@@ -1,4 +1,4 @@
-"""What monitoring reads from a kubelet, under Kubernetes' paths and names.
+"""The kubelet's metrics, health and configuration endpoints, with upstream's paths and metric names.
 
     /metrics             the kubelet and its process
     /metrics/cadvisor    the machine and its containers, for dashboards
@@ -22,16 +22,16 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from apiserver.client import Object
-from apiserver.nodes.kubelet.machine_facts import read_machine_usage, total_memory_bytes
+from apiserver.nodes.kubelet.host_facts import read_host_usage, total_memory_bytes
 from apiserver.nodes.kubelet.pod_worker import PodWorker
 from apiserver.nodes.reports import KUBELET_VERSION
-from apiserver.nodes.runtimes import Runtime, Usage
+from apiserver.nodes.runtimes import ResourceUsage, Runtime
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 Page = Callable[[], Awaitable[web.Response]]
 
 
-class Measured(NamedTuple):
+class MeasuredContainer(NamedTuple):
     """A running container and its usage."""
 
     pod: Object
@@ -39,21 +39,23 @@ class Measured(NamedTuple):
     id: str
     image: str
     started_s: float
-    usage: Usage
+    usage: ResourceUsage
 
 
-def measured_containers(workers: Iterable[PodWorker], usage: Mapping[str, Usage]) -> Iterator[Measured]:
-    """usage: by the ids of the containers. Those that are not in there are left out."""
+def measured_containers(
+    workers: Iterable[PodWorker], usage: Mapping[str, ResourceUsage]
+) -> Iterator[MeasuredContainer]:
+    """Yields the containers that are in `usage`, which is keyed by container ID."""
     for worker in workers:
         for name, life in worker.machine.lives.items():
             run = life.current
             if run is not None and run.id in usage:
                 image = life.spec.get("image", "")
-                yield Measured(worker.machine.pod, name, run.id, image, run.started_s, usage[run.id])
+                yield MeasuredContainer(worker.machine.pod, name, run.id, image, run.started_s, usage[run.id])
 
 
 class Monitoring:
-    """node: its name. workers: as in RealPods. settings: fields of a KubeletConfiguration."""
+    """The monitoring endpoints of a node. `workers` is as in RealPods; `settings` are fields of a KubeletConfiguration."""
 
     def __init__(self, node: str, runtime: Runtime, workers: Mapping[str, PodWorker], settings: Object) -> None:
         self._node = node
@@ -62,7 +64,7 @@ class Monitoring:
         self._settings = settings
 
     def pages(self) -> dict[str, Page]:
-        """Functions that answer requests, by path."""
+        """Returns the request handlers by path."""
         return {
             "/metrics": self._describe_kubelet,
             "/metrics/cadvisor": self._describe_containers,
@@ -115,20 +117,20 @@ class Monitoring:
 
     async def _describe_resources(self) -> web.Response:
         containers = {(each.name, *_place(each.pod)): each for each in await self._measure()}
-        pods: dict[tuple[str, ...], Usage] = {}
+        pods: dict[tuple[str, ...], ResourceUsage] = {}
         for (_, *place), each in containers.items():
-            before = pods.get(tuple(place), Usage(0, 0))
-            pods[tuple(place)] = Usage(*map(sum, zip(before, each.usage, strict=True)))
+            before = pods.get(tuple(place), ResourceUsage(0, 0))
+            pods[tuple(place)] = ResourceUsage(*map(sum, zip(before, each.usage, strict=True)))
         labels = ("container", "namespace", "pod")
         return _respond(
             *_usage("container", labels, {key: each.usage for key, each in containers.items()}),
             _started(labels, {key: each.started_s for key, each in containers.items()}),
             *_usage("pod", labels[1:], pods),
-            *_usage("node", (), {(): read_machine_usage()}),
+            *_usage("node", (), {(): read_host_usage()}),
             _gauge("resource_scrape_error", "1 if there was an error while getting container metrics.", (), {(): 0}),
         )
 
-    async def _measure(self) -> list[Measured]:
+    async def _measure(self) -> list[MeasuredContainer]:
         return list(measured_containers(self._workers.values(), await self._runtime.stats()))
 
 
@@ -136,7 +138,7 @@ def _place(pod: Object) -> tuple[str, str]:
     return pod["metadata"]["namespace"], pod["metadata"]["name"]
 
 
-def _usage(what: str, labels: tuple[str, ...], values: Mapping[tuple[str, ...], Usage]) -> Iterator[Metric]:
+def _usage(what: str, labels: tuple[str, ...], values: Mapping[tuple[str, ...], ResourceUsage]) -> Iterator[Metric]:
     time = CounterMetricFamily(f"{what}_cpu_usage_seconds", f"CPU time of the {what} in core-seconds.", labels=labels)
     for key, used in values.items():
         time.add_metric(key, used.cpu_ns / 1e9)

@@ -1,4 +1,4 @@
-"""Reports the state of this machine and of its container runtime in the Node object."""
+"""Registers the Node and keeps its status up to date. Upstream: pkg/kubelet/kubelet_node_status.go."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from apiserver.client import Client, EventRecorder, Object, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.kubelet.machine_facts import read_node_info
+from apiserver.nodes.kubelet.host_facts import read_node_info
 from apiserver.nodes.registration import NODES, RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports import KUBELET_VERSION, build_node_conditions
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure, architecture
@@ -19,12 +19,12 @@ from apiserver.objects.placement import DECLARED_FEATURES
 
 log = logging.getLogger(__name__)
 
-PAUSE_S = 1.0
-"""Shortest time between two reports. A driver whose devices change all the time must not keep the API server busy."""
+MIN_INTERVAL_S = 1.0
+"""The minimum interval between two reports. It rate-limits the updates that a flapping driver causes."""
 
 
 class NodeIdentity(NamedTuple):
-    """The properties of a Node that its kubelet is told."""
+    """The configured properties of a Node."""
 
     name: str
     address: str
@@ -39,15 +39,16 @@ class NodeIdentity(NamedTuple):
 
 
 class NodeAgent:
-    """`register` creates the Node, then `run` keeps it up to date.
+    """Reports one node. `register` creates the Node, and then `run` keeps it up to date.
 
-    client    of the API server
-    runtime   its problems make the node not ready
-    clock     for delays, and the times in the objects
-    recorder  gets an event when the kubelet starts
-    identity  properties of the Node
-    capacity  quantities by resource
-    devices   returns those of extended resources: all, and those that can be used
+    Args:
+        client: A client of the API server.
+        runtime: The container runtime. Its problems make the node NotReady.
+        clock: Supplies delays and timestamps.
+        recorder: Records an event when the kubelet starts.
+        identity: The properties of the Node.
+        capacity: The quantities by resource name.
+        devices: Returns the capacity and the allocatable quantities of extended resources.
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class NodeAgent:
         """Renews the lease every 10 s, and writes the status when it has changed, is overwritten or is five minutes old."""
         while True:
             timer = self._clock.routine.call_later(RENEW_INTERVAL_S, self._is_due.set)
-            await self._clock.routine.sleep(PAUSE_S)
+            await self._clock.routine.sleep(MIN_INTERVAL_S)
             await self._is_due.wait()
             timer.cancel()
             self._is_due.clear()
@@ -114,7 +115,7 @@ class NodeAgent:
             self._reported_devices, self._accepted = devices, node["status"]
 
     async def _build_status(self) -> Object:
-        with suppress(RuntimeFailure):  # a runtime that does not answer is among the problems
+        with suppress(RuntimeFailure):  # an unresponsive runtime is reported among the problems
             self._version = "://".join(await self._runtime.version())
         identity, devices = self._identity, self._devices()
         status: Object = {

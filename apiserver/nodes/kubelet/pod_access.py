@@ -1,4 +1,4 @@
-"""Serves the logs, the usage and the ports of pods, and commands in them (streaming.PodAccess)."""
+"""The kubelet API of real pods: logs, exec, attach, port-forward and resource usage (streaming.PodAccess)."""
 
 from __future__ import annotations
 
@@ -16,31 +16,31 @@ from apiserver.nodes.kubelet.log_files import read_log
 from apiserver.nodes.kubelet.monitoring import measured_containers
 from apiserver.nodes.kubelet.pod_worker import PodWorker
 from apiserver.nodes.reports import RejectedError, read_log_query, reject_waiting
-from apiserver.nodes.runtimes import Attached, Runtime, RuntimeFailure, Usage
+from apiserver.nodes.runtimes import Attached, ResourceUsage, Runtime, RuntimeFailure
 from apiserver.nodes.streaming import send_text, serve_attached, serve_command, serve_ports
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 
 SAMPLE_S = 1.0
 MAX_WINDOW_S = 60.0
 MAX_COMMANDS = 500
-"""Commands that may run in a container at once, with and without a client. Further ones are rejected."""
+"""The maximum number of concurrent exec commands in a container, attached or not. Further ones are rejected."""
 
 
-class Measured(NamedTuple):
-    """The usage of containers by their ids in the runtime. at_s: when it was measured, on the monotonic clock."""
+class UsageSample(NamedTuple):
+    """The usage of containers by runtime ID, measured at `at_s` on the monotonic clock."""
 
     at_s: float
-    usage: Mapping[str, Usage]
+    usage: Mapping[str, ResourceUsage]
 
 
 class RealPods:
-    """The pods of a kubelet. workers: those that run its pods, by the pods' uids; the kubelet changes this mapping."""
+    """Serves requests for a kubelet's pods. `workers` is the kubelet's live mapping of pod workers by UID."""
 
     def __init__(self, runtime: Runtime, workers: Mapping[str, PodWorker], clock: TimerClock) -> None:
         self._runtime = runtime
         self._workers = workers
         self._clock = clock
-        self._measured = Measured(0.0, {})
+        self._measured = UsageSample(0.0, {})
         self._commands: Counter[str] = Counter()
 
     async def send_log(self, request: web.BaseRequest, pod: PodWorker, container: str) -> web.StreamResponse:
@@ -86,14 +86,14 @@ class RealPods:
         window_s = max(now.at_s - before.at_s, SAMPLE_S)
         usage: dict[tuple[str, str], dict[str, ContainerUsage]] = {}
         for each in measured_containers(self._workers.values(), now.usage):
-            metadata, earlier = each.pod["metadata"], before.usage.get(each.id, Usage(0, 0))
+            metadata, earlier = each.pod["metadata"], before.usage.get(each.id, ResourceUsage(0, 0))
             found = ContainerUsage(int((each.usage.cpu_ns - earlier.cpu_ns) / window_s), each.usage.memory_bytes)
             usage.setdefault((metadata["namespace"], metadata["name"]), {})[each.name] = found
         return usage
 
-    async def _measure(self) -> Measured:
+    async def _measure(self) -> UsageSample:
         usage = await self._runtime.stats()
-        self._measured = Measured(self._clock.monotonic_s(), usage)
+        self._measured = UsageSample(self._clock.monotonic_s(), usage)
         return self._measured
 
     async def forward_ports(self, request: web.BaseRequest, pod: PodWorker) -> web.StreamResponse:

@@ -1,4 +1,4 @@
-"""Carries out the actions of one pod's state machine, and writes the pod's status.
+"""The pod worker: runs the actions of one pod's state machine, and writes the pod's status.
 
 ROOT/pods/UID/volumes/…                 volumes.py
 ROOT/pods/UID/etc-hosts                 mounted as /etc/hosts
@@ -27,7 +27,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.errors import StatusError
-from apiserver.nodes.devices import DRIVERS, AllocationError, DeviceManager
+from apiserver.nodes.devices import DRIVERS, DeviceAllocationError, DeviceManager
 from apiserver.nodes.kubelet.configs import (
     DEFAULT_TERMINATION_PATH,
     ClusterDns,
@@ -36,7 +36,7 @@ from apiserver.nodes.kubelet.configs import (
     limits_of,
     sandbox_config,
 )
-from apiserver.nodes.kubelet.handlers import Target, run_handler
+from apiserver.nodes.kubelet.handlers import HandlerTarget, run_handler
 from apiserver.nodes.kubelet.images import get_image
 from apiserver.nodes.kubelet.log_files import read_message
 from apiserver.nodes.kubelet.runtime_view import PodContents, RuntimeView
@@ -44,10 +44,10 @@ from apiserver.nodes.kubelet.volumes import Volumes
 from apiserver.nodes.pods import (
     CANCELLABLE,
     CONFIG_ERROR,
-    Action,
-    Failure,
-    Host,
-    PodFacts,
+    ActionFailure,
+    DownwardApiSource,
+    HostInfo,
+    PodAction,
     PodMachine,
     Sources,
     StatusWriter,
@@ -63,11 +63,11 @@ from kvcluster.process.tasks import Tasks
 log = logging.getLogger(__name__)
 
 _WITHOUT_CHANGE = ("hook", "probe", "resize")
-"""Actions after which the runtime has the same sandboxes and containers."""
+"""The actions that change no sandbox or container in the runtime."""
 
 
-class Tools(NamedTuple):
-    """What the workers of all pods share."""
+class WorkerContext(NamedTuple):
+    """The dependencies that all pod workers share."""
 
     client: Client
     runtime: Runtime
@@ -79,7 +79,7 @@ class Tools(NamedTuple):
     view: RuntimeView
     # The directory for volumes and logs.
     root: Path
-    host: Host
+    host: HostInfo
     dns: ClusterDns
     devices: DeviceManager
     # The node's resources: quantities by name.
@@ -87,30 +87,30 @@ class Tools(NamedTuple):
 
 
 class PodWorker:
-    """Runs one pod.
+    """Runs one pod. `tasks` holds the actions of the state machine that are in progress.
 
-    pod     as in the API
-    tools   shared by all workers
-    on_end  called after the pod was removed
-    tasks   carry out the actions of the state machine that have not ended yet
+    Args:
+        pod: The pod from the API server.
+        context: The dependencies that all workers share.
+        on_end: Called after the pod was removed.
     """
 
-    def __init__(self, pod: Object, tools: Tools, on_end: Callable[[PodWorker], object]) -> None:
+    def __init__(self, pod: Object, context: WorkerContext, on_end: Callable[[PodWorker], object]) -> None:
         metadata = pod["metadata"]
         self.uid: str = metadata["uid"]
-        self.machine = PodMachine(pod, tools.clock.now_s())
-        self.directory = tools.root / "pods" / self.uid
-        self.logs = tools.root / "logs" / f"{metadata['namespace']}_{metadata['name']}_{self.uid}"
-        self._tools = tools
+        self.machine = PodMachine(pod, context.clock.now_s())
+        self.directory = context.root / "pods" / self.uid
+        self.logs = context.root / "logs" / f"{metadata['namespace']}_{metadata['name']}_{self.uid}"
+        self._context = context
         self._on_end = on_end
         self._volumes = Volumes(
-            self.directory / "volumes", tools.client, tools.sources, tools.clock, lambda: self._others.start(self._refresh()),
-            tools.runtime, tools.root / DRIVERS,
+            self.directory / "volumes", context.client, context.sources, context.clock, lambda: self._others.start(self._refresh()),
+            context.runtime, context.root / DRIVERS,
         )  # fmt: skip
-        self.tasks: dict[Action, asyncio.Task[None]] = {}
+        self.tasks: dict[PodAction, asyncio.Task[None]] = {}
         self._others = Tasks()
         self._timer: TimerHandle | None = None
-        self._status = StatusWriter(tools.client, tools.clock, pod)
+        self._status = StatusWriter(context.client, context.clock, pod)
         self._messages: dict[str, str] = {}
         self._has_seen = False
         self._is_closed = False
@@ -137,14 +137,14 @@ class PodWorker:
         containers = [
             each._replace(message=self._messages.get(each.id, "") or each.message) for each in contents.containers
         ]
-        self.machine.on_runtime_change(contents.sandboxes, containers, self._tools.clock.now_s())
+        self.machine.on_runtime_change(contents.sandboxes, containers, self._context.clock.now_s())
         self._has_seen = True
         self.reconcile()
 
     def find_run(self, container: str, *, previous: bool = False) -> tuple[str, Path] | None:
-        """The id of a container in the runtime, and its log file; None if it has not run.
+        """Returns a container's runtime ID and log file, or None if it has not run.
 
-        previous: of the last run that has ended. Rotated parts of the log have longer names: 0.log.TIME.
+        With `previous`, they are those of the last terminated run. Rotated log files have longer names: 0.log.TIME.
         """
         life = self.machine.lives.get(container)
         if life is None:
@@ -172,7 +172,7 @@ class PodWorker:
         """Starts the actions that the state machine returns, sends its events, and writes a changed status."""
         if self._is_closed or not self._has_seen:
             return
-        now_s = self._tools.clock.now_s()
+        now_s = self._context.clock.now_s()
         for action in self.machine.advance(now_s):
             task = self.tasks[action] = asyncio.get_running_loop().create_task(self._run(action))
             task.add_done_callback(partial(self._check_cancelled, action))
@@ -186,49 +186,49 @@ class PodWorker:
             self._timer.cancel()
             self._timer = None
         if self.machine.due_s is not None:
-            self._timer = self._tools.clock.routine.call_later(self.machine.due_s - now_s, self.reconcile)
+            self._timer = self._context.clock.routine.call_later(self.machine.due_s - now_s, self.reconcile)
         self._send_events()
         self._status.update(self._build_status())
 
-    async def _run(self, action: Action) -> None:
+    async def _run(self, action: PodAction) -> None:
         """Carries out an action, and passes the result to the state machine."""
-        result: Failure | str | None
+        result: ActionFailure | str | None
         try:
             result = await self._carry_out(action)
         except RuntimeFailure as error:
-            result = Failure(error.reason, error.message)
+            result = ActionFailure(error.reason, error.message)
         except (StatusError, ServerUnreachableError) as error:
-            result = Failure("", str(error))
+            result = ActionFailure("", str(error))
         except OSError as error:
-            result = Failure("", os_error_text(error))
+            result = ActionFailure("", os_error_text(error))
         except Exception as error:
             log.exception("pod %s: %s", key_of(self.machine.pod), action)
-            result = Failure("", str(error))
+            result = ActionFailure("", str(error))
         if action.verb not in _WITHOUT_CHANGE:
-            await self._tools.view.refresh()
-        if action.verb == "remove_pod" and not isinstance(result, Failure):
+            await self._context.view.refresh()
+        if action.verb == "remove_pod" and not isinstance(result, ActionFailure):
             self._on_end(self)
         else:
             self._finish(action, result)
 
-    def _check_cancelled(self, action: Action, task: asyncio.Task[None]) -> None:
+    def _check_cancelled(self, action: PodAction, task: asyncio.Task[None]) -> None:
         """Finishes an action whose task was cancelled before its first step."""
         if task.cancelled() and not self._is_closed:
-            self._finish(action, Failure("Cancelled", "the pod has to end"))
+            self._finish(action, ActionFailure("Cancelled", "the pod has to end"))
 
-    def _finish(self, action: Action, result: Failure | str | None) -> None:
+    def _finish(self, action: PodAction, result: ActionFailure | str | None) -> None:
         self.tasks.pop(action, None)
-        self.machine.finish(action, self._tools.clock.now_s(), result)
+        self.machine.finish(action, self._context.clock.now_s(), result)
         self.reconcile()
 
-    async def _carry_out(self, action: Action) -> Failure | str | None:
-        runtime, pod = self._tools.runtime, self.machine.pod
+    async def _carry_out(self, action: PodAction) -> ActionFailure | str | None:
+        runtime, pod = self._context.runtime, self.machine.pod
         match action.verb:
             case "mount":
                 await self._volumes.mount(self._facts())
                 await self._prepare_devices()
             case "run_sandbox":
-                dns = self._tools.dns
+                dns = self._context.dns
                 await runtime.run_sandbox(sandbox_config(pod, action.attempt, self.logs, dns, read_resolver()))
             case "pull":
                 return await self._pull(action)
@@ -257,14 +257,14 @@ class PodWorker:
                 await self._remove()
         return None
 
-    async def _pull(self, action: Action) -> str:
+    async def _pull(self, action: PodAction) -> str:
         """Gets the image of a container, and before it those that the container mounts as volumes."""
-        tools, pod, container = self._tools, self.machine.pod, self._spec(action)
+        context, pod, container = self._context, self.machine.pod, self._spec(action)
         mounted = {mount["name"] for mount in container.get("volumeMounts") or ()}
 
         async def get(source: Object) -> str:
             tell = partial(self._record, container=action.name)
-            return await get_image(tools.runtime, pod, source, tools.sources.find, tools.clock, tell)
+            return await get_image(context.runtime, pod, source, context.sources.find, context.clock, tell)
 
         for volume in pod["spec"].get("volumes") or ():
             if "image" in volume and volume["name"] in mounted:
@@ -273,29 +273,29 @@ class PodWorker:
         return await get(container)
 
     async def _prepare_devices(self) -> None:
-        """Raises RuntimeFailure if this can be tried again. Otherwise the pod is rejected."""
+        """Prepares the pod's devices. Raises RuntimeFailure if that can be retried; other failures reject the pod."""
         try:
-            await self._tools.devices.prepare(self.machine.pod, is_running=self.machine.sandbox is not None)
-        except AllocationError as error:
-            self.machine.reject(Failure("UnexpectedAdmissionError", str(error)))
+            await self._context.devices.prepare(self.machine.pod, is_running=self.machine.sandbox is not None)
+        except DeviceAllocationError as error:
+            self.machine.reject(ActionFailure("UnexpectedAdmissionError", str(error)))
 
     async def _release_devices(self) -> None:
         try:
-            await self._tools.devices.release(self.uid)
+            await self._context.devices.release(self.uid)
         except RuntimeFailure as error:
             self._record("Warning", "FailedKillPod", f"error killing pod: {error.message}")
             raise
 
-    async def _start(self, action: Action) -> None:
+    async def _start(self, action: PodAction) -> None:
         """Creates and starts a container."""
-        tools, pod, spec, sandbox = self._tools, self.machine.pod, self._spec(action), self.machine.sandbox
+        context, pod, spec, sandbox = self._context, self.machine.pod, self._spec(action), self.machine.sandbox
         if sandbox is None:
             raise RuntimeFailure("CreateContainerError", "the pod has no sandbox")
-        image = await tools.runtime.find_image(spec.get("image", ""))
+        image = await context.runtime.find_image(spec.get("image", ""))
         check_user(pod, spec, image.user if image is not None else "")
-        given = await tools.devices.start(pod, spec)
-        services = tools.services.list()
-        env = await build_environment(self._facts(), spec, services, tools.sources.find, self._volumes.paths)
+        given = await context.devices.start(pod, spec)
+        services = context.services.list()
+        env = await build_environment(self._facts(), spec, services, context.sources.find, self._volumes.paths)
         env = {**given.env, **env, **given.cdi_env}
         if given.hooks:
             text = f"This node does not run the hooks of CDI devices: {', '.join(given.hooks)}"
@@ -304,26 +304,26 @@ class PodWorker:
             mounts = await self._mounts(spec, action.attempt, env)
         except OSError as error:
             raise RuntimeFailure("CreateContainerError", os_error_text(error)) from error
-        memory = tools.allocatable.get("memory", "0")
+        memory = context.allocatable.get("memory", "0")
         config = container_config(pod, spec, action.attempt, action.detail, env, mounts, memory, given)
         try:
-            id = await tools.runtime.create_container(sandbox.id, config)
+            id = await context.runtime.create_container(sandbox.id, config)
         except RuntimeFailure as error:
             raise RuntimeFailure(error.reason or "CreateContainerError", error.message) from error
         self._record("Normal", "Created", "Container created", action.name)
-        await tools.runtime.start_container(id)
+        await context.runtime.start_container(id)
         self._record("Normal", "Started", "Container started", action.name)
 
-    async def _resize(self, action: Action, limits: Limits) -> None:
+    async def _resize(self, action: PodAction, limits: Limits) -> None:
         """Changes the limits of a running container. It would be killed at once with less memory than it uses."""
         before = limits_of(self.machine.lives[action.name].resources).memory_bytes
         if limits.memory_bytes and not 0 < before <= limits.memory_bytes:
-            usage = (await self._tools.runtime.stats()).get(action.id)
+            usage = (await self._context.runtime.stats()).get(action.id)
             if usage is not None and usage.memory_bytes >= limits.memory_bytes:
                 what = f'container "{action.name}" memory limit ({limits.memory_bytes})'
                 text = f"attempting to set {what} below current usage ({usage.memory_bytes})"
                 raise RuntimeFailure("", f"cannot decrease memory limits: {text}")
-        await self._tools.runtime.resize_container(action.id, limits)
+        await self._context.runtime.resize_container(action.id, limits)
 
     async def _mounts(self, spec: Object, attempt: int, env: Mapping[str, str]) -> list[Mount]:
         """The container's volumes, /etc/hosts and the file for its termination message. Raises RuntimeFailure, OSError."""
@@ -345,7 +345,7 @@ class PodWorker:
         has_hosts = any(each.container_path == "/etc/hosts" for each in mounts)
         if not self.machine.pod["spec"].get("hostNetwork") and not has_hosts:
             hosts = self.directory / "etc-hosts"
-            hosts.write_text(hosts_file(self.machine.pod, self._facts().pod_address, self._tools.dns.domain))
+            hosts.write_text(hosts_file(self.machine.pod, self._facts().pod_address, self._context.dns.domain))
             mounts.append(Mount(str(hosts), "/etc/hosts"))
         message_file.write_bytes(b"")
         message_file.chmod(0o666)
@@ -356,10 +356,10 @@ class PodWorker:
         """Removes the pod's sandboxes and files, and then its object in the API."""
         await self._release_devices()
         for sandbox in self.machine.sandboxes:
-            await self._tools.runtime.remove_sandbox(sandbox.id)
+            await self._context.runtime.remove_sandbox(sandbox.id)
         self._volumes.close()
         for directory in (self.directory, self.logs):
-            await self._tools.runtime.remove_dir(str(directory))
+            await self._context.runtime.remove_dir(str(directory))
         await self._status.remove()
 
     async def _refresh(self) -> None:
@@ -373,9 +373,9 @@ class PodWorker:
         written = self._status.status
         if self.machine.has_final_status:
             return written
-        status = build_status(self.machine, self._tools.host, self._tools.clock.now_s())
+        status = build_status(self.machine, self._context.host, self._context.clock.now_s())
         containers = status.get("containerStatuses") or []
-        status["containerStatuses"] = self._tools.devices.with_health(self.machine.pod, containers)
+        status["containerStatuses"] = self._context.devices.with_health(self.machine.pod, containers)
         keep_times(status, written)
         return status
 
@@ -386,28 +386,28 @@ class PodWorker:
 
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
         path = self.machine.path_of(container) if container else ""
-        self._tools.recorder.event(self.machine.pod, type, reason, message, field_path=path)
+        self._context.recorder.event(self.machine.pod, type, reason, message, field_path=path)
 
     # ------------------------------------------------------------------------------------------------ helpers
 
-    def _facts(self) -> PodFacts:
-        host, sandbox = self._tools.host, self.machine.sandbox
+    def _facts(self) -> DownwardApiSource:
+        host, sandbox = self._context.host, self.machine.sandbox
         address = sandbox.ip if sandbox is not None else ""
-        return PodFacts(self.machine.pod, address or host.address, host.address, self._tools.allocatable)
+        return DownwardApiSource(self.machine.pod, address or host.address, host.address, self._context.allocatable)
 
-    def _spec(self, action: Action) -> Object:
+    def _spec(self, action: PodAction) -> Object:
         life = self.machine.lives[action.name]
         return {**life.spec, "resources": self.machine.size.granted(life)}
 
-    def _target(self, action: Action) -> Target:
+    def _target(self, action: PodAction) -> HandlerTarget:
         sandbox = self.machine.sandbox
-        return Target(
-            self._tools.runtime,
+        return HandlerTarget(
+            self._context.runtime,
             sandbox.id if sandbox is not None else "",
             self._facts().pod_address,
             action.id,
             self._spec(action),
-            self._tools.clock,
+            self._context.clock,
         )
 
     def _log_file(self, name: str, attempt: int) -> Path:

@@ -1,6 +1,6 @@
-"""Lists the sandboxes and containers of the runtime after each change, for the workers of the pods.
+"""Relists the runtime's sandboxes and containers after each change, like the kubelet's PLEG.
 
-One list serves all requests that arrived since the last one, so that many pods that start together need few calls.
+One list serves all requests that arrived since the last one, so many pods that start together need few calls.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class PodContents(NamedTuple):
 
 
 class RuntimeView:
-    """deliver: is called with the contents of all pods, by the pods' uids."""
+    """Relists the runtime, and calls `deliver` with the contents of all pods by UID."""
 
     def __init__(
         self, runtime: Runtime, clock: TimerClock, deliver: Callable[[dict[str, PodContents]], object]
@@ -54,7 +54,7 @@ class RuntimeView:
             finally:
                 timer.cancel()
             self._asked.clear()
-            answered, self._next = self._next, asyncio.get_running_loop().create_future()
+            delivered, self._next = self._next, asyncio.get_running_loop().create_future()
             while True:
                 try:
                     contents = await self._read()
@@ -63,7 +63,7 @@ class RuntimeView:
                     log.warning("the container runtime does not answer: %s", error)
                     await self._clock.sleep(RETRY_S)
             self._deliver(contents)
-            answered.set_result(None)
+            delivered.set_result(None)
 
     async def _read(self) -> dict[str, PodContents]:
         containers = await self._runtime.list_containers()

@@ -1,9 +1,9 @@
-"""The kubelet's own port, for API servers that cannot use its unix socket, such as Kubernetes' own.
+"""The kubelet's HTTPS port, with mTLS and token authentication, for API servers that cannot use its unix socket.
 
     client certificate ─► the CA of the API server's clients ─┐
     bearer token ─► TokenReview ──────────────────────────────┴► user ─► SubjectAccessReview: nodes/SUBRESOURCE ─► KubeletServer
 
-Every request is checked again, so that withdrawn permissions end at once. The kubelet's own certificate is self-signed, as in
+Every request is checked again, so that revoking a permission takes effect at once. The kubelet's own certificate is self-signed, as in
 Kubernetes by default. Source of the subresources and texts: Kubernetes pkg/kubelet/server (auth.go, server.go).
 """
 
@@ -34,7 +34,7 @@ TOKEN_REVIEWS = "authentication.k8s.io/v1/tokenreviews"
 ACCESS_REVIEWS = "authorization.k8s.io/v1/subjectaccessreviews"
 VERBS = {"GET": "get", "HEAD": "get", "POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
 STREAMS = ("exec", "attach", "portForward")
-"""They are allowed to those who may create, also if the client begins with a GET: who may only read must not run commands."""
+"""These paths need the verb "create", even for a GET request: a user with read-only access must not run commands."""
 SUBRESOURCES = {
     "stats": ("stats",),
     "metrics": ("metrics",),
@@ -49,15 +49,16 @@ Check = Callable[["web.BaseRequest"], Awaitable[None]]
 
 
 class SecurePort:
-    """Listens on a free port from the start. Clients wait until `serve`.
+    """Listens on a free port from construction. Clients wait until `serve` is called.
 
-    client  of the API server, which decides who may do what
-    node    name of the node
-    host    address of this machine to listen on
+    Args:
+        client: A client of the API server, which authenticates and authorizes the requests.
+        node: The name of the node.
+        host: The local address to listen on.
     """
 
     def __init__(self, client: Client, node: str, host: str) -> None:
-        """Raises OSError if this machine does not have the address."""
+        """Raises OSError if `host` is not a local address."""
         self._client = client
         self._node = node
         self._host = host
@@ -66,7 +67,9 @@ class SecurePort:
         self.is_local = ip_address(host).is_loopback
 
     async def serve(self, build: Callable[[Check], ConnectionServer], directory: Path) -> None:
-        """Serves requests until cancelled. build: creates the server. directory: for the certificate and its key."""
+        """Serves requests until cancelled. `build` creates the server; `directory` receives the certificate and its
+        key.
+        """
         context = _build_context(directory, [self._node, self._host], await self._read_authority())
         server = build(self._check)
         listener = await serve_tcp(server.connect, self._listening, context)
@@ -80,7 +83,7 @@ class SecurePort:
         self._listening.close()
 
     async def _read_authority(self) -> str:
-        """The CA of the API server's clients, in PEM; "" if it accepts no certificates, or does not tell."""
+        """Returns the API server's client CA in PEM, or "" if it has none or does not publish it."""
         published: Object = {}
         try:
             published = await self._client.get("configmaps", "extension-apiserver-authentication", "kube-system")
@@ -88,7 +91,7 @@ class SecurePort:
             log.warning("the kubelet of %s accepts only tokens, no client certificates: %s", self._node, error)
         return str((published.get("data") or {}).get("client-ca-file", ""))
 
-    # ------------------------------------------------------------------------------------------------ who may
+    # ------------------------------------------------------------------------------ authentication and authorization
 
     async def _check(self, request: web.BaseRequest) -> None:
         """Raises RejectedError for a request that is not allowed."""
@@ -138,7 +141,9 @@ class SecurePort:
 
 
 def _build_context(directory: Path, names: Sequence[str], authority: str) -> ssl.SSLContext:
-    """The TLS settings, with a new certificate for these names. authority: signs those of clients, who need not have one."""
+    """Builds the TLS context, with a new certificate for these names. Client certificates from `authority` are
+    optional.
+    """
     from kvcluster.security.pki import make_self_signed, write_pair  # here, because it loads cryptography
 
     directory.mkdir(mode=0o700, exist_ok=True)

@@ -1,9 +1,9 @@
-"""The volumes of one pod: directories of this machine that are mounted into its containers.
+"""The volumes of one pod: host directories that are mounted into its containers.
 
     ROOT/pods/UID/volumes/NAME      emptyDir, and volumes whose files come from objects (volume_files.py)
 
-When an object changes, the files are updated. Tokens are renewed after 80 % of their lifetime, as in Kubernetes. Claims lead to
-their persistent volumes, of which the types hostPath and local are supported.
+When an object changes, the files are updated. Tokens are renewed after 80 % of their lifetime, as in Kubernetes. PVCs
+resolve to their PersistentVolumes, of which the types hostPath and local are supported.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from apiserver.nodes.devices import locate
 from apiserver.nodes.kubelet.atomic_writer import write_files
 from apiserver.nodes.pods import (
     FILE_KINDS,
+    DownwardApiSource,
     Files,
-    PodFacts,
     Sources,
     VolumeError,
     build_files,
@@ -37,7 +37,7 @@ TOKEN_S = 3600
 RENEW_AFTER = 0.8
 """The fraction of a token's lifetime after which it is renewed."""
 RETRY_S = 30.0
-"""When the renewal of a token is tried again after an error."""
+"""The backoff after a failed token renewal."""
 _CHECKS: dict[str, tuple[Callable[[Path], bool], str]] = {
     "Directory": (Path.is_dir, "directory"),
     "File": (Path.is_file, "file"),
@@ -50,16 +50,19 @@ _CHECKS: dict[str, tuple[Callable[[Path], bool], str]] = {
 class Volumes:
     """The volumes of a pod.
 
-    directory     contains them
-    client     for tokens of service accounts
-    sources    the objects whose content becomes files
-    on_change  called when `refresh` has to write files again
-    runtime    mounts volumes in memory
-    root       the directory for drivers, to which some hostPath volumes lead
-    paths      the directory or file of each volume
-    updated    the names of volumes whose files the kubelet writes. Containers may only read them: a link that a container puts
-               there could lead the kubelet to other files of the machine
-    images     the ids of the images that are volumes, by the names of the volumes. The caller pulls them
+    Args:
+        directory: Contains the volumes.
+        client: Requests service account tokens.
+        sources: The objects whose content becomes files.
+        on_change: Called when `refresh` must rewrite files.
+        runtime: Mounts tmpfs volumes.
+        root: The directory for drivers, to which some hostPath volumes map.
+
+    Attributes:
+        paths: The directory or file of each volume.
+        updated: The names of the volumes whose files the kubelet writes. Containers may only read them, because a
+            symlink from a container could lead the kubelet to other host files.
+        images: The image ID of each image volume, by volume name. The caller pulls the images.
     """
 
     def __init__(
@@ -87,7 +90,7 @@ class Volumes:
         self._renewal: TimerHandle | None = None
         self._uid = ""
 
-    async def mount(self, facts: PodFacts) -> None:
+    async def mount(self, facts: DownwardApiSource) -> None:
         """Creates all volumes. Raises RuntimeFailure with the text for the kubelet's event."""
         for volume in facts.pod["spec"].get("volumes") or ():
             try:
@@ -116,7 +119,7 @@ class Volumes:
             raise RuntimeFailure("CreateContainerConfigError", text) from error
         return (f"{path}/{found}", "") if name in self.updated else (path, found)
 
-    async def refresh(self, facts: PodFacts) -> None:
+    async def refresh(self, facts: DownwardApiSource) -> None:
         """Writes the files that have changed. After an error, the old files stay."""
         for volume in facts.pod["spec"].get("volumes") or ():
             if volume["name"] in self.paths and _has_files(volume):
@@ -132,7 +135,7 @@ class Volumes:
             self._renewal.cancel()
             self._renewal = None
 
-    async def _make(self, facts: PodFacts, volume: Object) -> Path:
+    async def _make(self, facts: DownwardApiSource, volume: Object) -> Path:
         path = self._directory / volume["name"]
         group = (facts.pod["spec"].get("securityContext") or {}).get("fsGroup")
         own_group = group if group is not None and os.getuid() == 0 else -1
@@ -189,7 +192,7 @@ class Volumes:
         self._renewal = self._clock.routine.call_later(delay_s, self._on_change)
 
     async def _claimed(self, pod: Object, volume: Object) -> Path:
-        """The directory of the persistent volume that is bound to the claim."""
+        """Returns the directory of the PersistentVolume that is bound to the PVC."""
         found = await find_claimed(pod, volume, self._sources.find)
         place = found["spec"].get("hostPath") or found["spec"].get("local")
         if place is None:
@@ -198,12 +201,14 @@ class Volumes:
 
 
 def _share(files: Files, *, with_all: bool) -> Files:
-    """Lets the pod's fsGroup read the files. with_all: lets everybody read them, if the group cannot become their owner."""
+    """Makes the files readable for the pod's fsGroup. `with_all` makes them world-readable, if the group cannot own
+    them.
+    """
     added = 0o444 if with_all else 0o440
     return {name: file._replace(mode=file.mode | added) for name, file in files.items()}
 
 
-def _memory_size(facts: PodFacts, source: Object) -> int:
+def _memory_size(facts: DownwardApiSource, source: Object) -> int:
     """The most bytes that a volume in memory may contain. Source: Kubernetes pkg/volume/emptydir."""
     containers = facts.pod["spec"]["containers"]
     limits = [((each.get("resources") or {}).get("limits") or {}).get("memory") for each in containers]

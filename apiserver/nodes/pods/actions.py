@@ -1,4 +1,4 @@
-"""The results of a pod's state machine: actions to carry out (Action), and events for users (PodEvent)."""
+"""The outputs of a pod's state machine: actions to run (PodAction) and events to record (PodEvent)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 from apiserver.nodes.pods.container_life import ContainerLife
 
 RETRY_S = 10.0
-"""The delay after failures that have no other delay."""
+"""The backoff after failures that have no backoff of their own."""
 
 Verb = Literal[
     "mount", "run_sandbox", "pull", "start", "hook", "probe", "resize", "stop", "stop_sandbox", "remove_container",
@@ -15,8 +15,8 @@ Verb = Literal[
 ]  # fmt: skip
 
 
-class Action(NamedTuple):
-    """An action, to be carried out once. name: of its container, or "". id: of the container or sandbox in the runtime.
+class PodAction(NamedTuple):
+    """An action to run once. `name` is its container's name or ""; `id` is the runtime ID of the container or sandbox.
 
     mount             prepare the pod's volumes
     run_sandbox       create and start a sandbox. attempt: the number of earlier ones
@@ -24,7 +24,7 @@ class Action(NamedTuple):
     start             create and start the container. attempt: its restart count; detail: the image's id
     hook              run a hook. detail: "postStart" or "preStop"; time_s: its timeout, 0: none
     probe             run a probe. detail: "startup", "readiness" or "liveness"; time_s: its timeout
-    resize            give the running container other resources. detail: they, as JSON
+    resize            resize the running container. detail: the new resources, as JSON
     stop              stop the container. time_s: the grace period between TERM and KILL
     remove_container  remove the container and its log
     stop_sandbox, remove_sandbox
@@ -48,17 +48,17 @@ class PodEvent(NamedTuple):
     container: str = ""
 
 
-class Failure(NamedTuple):
-    """Why an action failed. reason: of the event and the status; "": the default for the action."""
+class ActionFailure(NamedTuple):
+    """Why an action failed. `reason` goes into the event and the status; "" selects the action's default."""
 
     reason: str
     message: str
 
 
 class Agenda:
-    """What the parts of the state machine share: the time, when to continue, and the events for users.
+    """The state that the state machine's components share: the current time, the next deadline and the pending events.
 
-    due_s: when to continue at the latest; None: only after a change.
+    `due_s` is the latest time at which to continue, or None to wait for a change.
     """
 
     __slots__ = ("due_s", "events", "now_s")

@@ -1,4 +1,4 @@
-"""What a node checks before it starts a container, and the errors of containers that it rejects. Pure.
+"""Checks of a container's image name and runAsNonRoot before it starts. Pure functions.
 
 Source of the rules and texts: Kubernetes pkg/kubelet/kuberuntime/security_context.go and pkg/kubelet/images.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from apiserver.client import Object
-from apiserver.nodes.pods.actions import Failure
+from apiserver.nodes.pods.actions import ActionFailure
 from apiserver.nodes.pods.environment import CONFIG_ERROR
 from apiserver.nodes.reports import pod_text
 from apiserver.nodes.runtimes import RuntimeFailure
@@ -20,16 +20,18 @@ _REFERENCE = re.compile(
 )
 
 
-def reject_image(image: str) -> Failure | None:
-    """The failure of a pull if the name is no image reference, which has lower-case letters and at most one tag; else None."""
+def reject_image(image: str) -> ActionFailure | None:
+    """Returns the pull failure for an invalid image reference, or None. A valid one is lower-case and has at most one
+    tag.
+    """
     if _REFERENCE.fullmatch(image):
         return None
     reason = f'couldn\'t parse image name "{image}": invalid reference format'
-    return Failure("InvalidImageName", f'Failed to apply default image tag "{image}": {reason}')
+    return ActionFailure("InvalidImageName", f'Failed to apply default image tag "{image}": {reason}')
 
 
 def check_user(pod: Object, container: Object, image_user: str) -> None:
-    """Raises RuntimeFailure if the container must not run as root, but would. image_user: a number or a name; "": root."""
+    """Raises RuntimeFailure if the container violates runAsNonRoot. `image_user` is a number, a name, or "" for root."""
     both = {**(pod["spec"].get("securityContext") or {}), **(container.get("securityContext") or {})}
     if not both.get("runAsNonRoot"):
         return

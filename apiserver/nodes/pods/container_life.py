@@ -20,19 +20,19 @@ from apiserver.nodes.reports import (
 )
 from apiserver.nodes.runtimes import Container
 from apiserver.objects.meta import parse_time
-from apiserver.objects.placement import RESTART_ALL, find_rule, is_started_again
+from apiserver.objects.placement import RESTART_ALL, find_rule, should_restart
 
 Role = Literal["init", "sidecar", "main", "ephemeral"]
 IMAGE = "nodes.kvcluster/image"
 """Annotation of a container in the runtime: the name of its image in the pod's spec."""
 RESOURCES = "nodes.kvcluster/resources"
-"""The same: its resources, as JSON."""
+"""Annotation of a container in the runtime: its resources, as JSON."""
 POD = "pod"
 """The key of the pod's own resources (spec.resources) in those of a container, because they also limit the container."""
 KILLED = 137
 
 
-class Waiting(NamedTuple):
+class WaitingState(NamedTuple):
     """Why a container does not run, for its status."""
 
     reason: str
@@ -40,11 +40,12 @@ class Waiting(NamedTuple):
 
 
 class Ending:
-    """The progress of stopping a container.
+    """The progress of a container's graceful termination.
 
-    by_s       when its grace period ends
-    step       "hook" while preStop runs, "ready" when TERM can be sent, "sent" after that
-    sent_by_s  the end of the grace period in the last request to the runtime
+    Attributes:
+        by_s: When its grace period ends.
+        step: "hook" while preStop runs, "ready" when SIGTERM can be sent, and "sent" after that.
+        sent_by_s: The end of the grace period in the last request to the runtime.
     """
 
     __slots__ = ("by_s", "sent_by_s", "step")
@@ -58,19 +59,22 @@ class Ending:
 class ContainerLife:
     """The state of one container of a pod.
 
-    spec             the container in the pod's spec
-    restart_policy   "Always", "OnFailure" or "Never"
-    current, before  the last run in the runtime, and the one before
-    waiting          why it does not run; reported in place of the last end
-    is_busy          whether its image is being pulled, or it is being started
-    image            the id of the pulled image
-    not_before_s     when the next attempt is allowed after a failure
-    starts, pulls    the delays between attempts
-    resources        those that the current container has
-    resize_s         when they may be changed; None while that happens
-    post_start       the state of the hook
-    ending           set while the container is being stopped
-    kill_by_s        set if the container has to end, but not the pod
+    Attributes:
+        spec: The container in the pod's spec.
+        restart_policy: "Always", "OnFailure" or "Never".
+        current: The latest run in the runtime.
+        before: The run before that.
+        waiting: Why it is not running. It is reported instead of the last termination.
+        is_busy: Whether its image is being pulled, or it is being started.
+        image: The ID of the pulled image.
+        not_before_s: The earliest time of the next attempt after a failure.
+        starts: The backoff between starts.
+        pulls: The backoff between pulls.
+        resources: The resources of the current container.
+        resize_s: The earliest time of the next resize, or None during a resize.
+        post_start: The state of the postStart hook.
+        ending: Set while the container is being stopped.
+        kill_by_s: Set if the container must stop although the pod continues.
     """
 
     __slots__ = (
@@ -84,13 +88,13 @@ class ContainerLife:
         self.name: str = spec["name"]
         self.role = role
         self.restart_policy = _policy(spec, role, pod_policy)
-        self.waiting: Waiting | None = None
+        self.waiting: WaitingState | None = None
         self.is_busy = False
         self.image = ""
         self.not_before_s = 0.0
         self.starts = BackOff()
         self.pulls = BackOff()
-        self.pull_failure: tuple[float, Waiting] | None = None
+        self.pull_failure: tuple[float, WaitingState] | None = None
         self.post_start: Literal["", "due", "running"] = ""
         self.ending: Ending | None = None
         self.kill_by_s: float | None = None
@@ -126,11 +130,11 @@ class ContainerLife:
             return True
         if current.state != "exited":
             return self.restart_policy != "Never"
-        return is_started_again(self.spec, current.exit_code, self.restart_policy)
+        return should_restart(self.spec, current.exit_code, self.restart_policy)
 
     @property
     def restarts_all(self) -> bool:
-        """Whether its end demands that all containers of the pod are restarted."""
+        """Whether its exit triggers a restart of all containers of the pod."""
         current = self.current
         if current is None or current.state != "exited" or current.reason == RESTARTING_ALL:
             return False
@@ -190,7 +194,7 @@ class ContainerLife:
             self.before = found[-2]
         if newest.state == "running" and not was_running:
             self._run(newest)
-        elif newest.state == "exited" and is_new:  # it has ended before anybody saw it run
+        elif newest.state == "exited" and is_new:  # it exited before it was observed running
             self.waiting = None
 
     def restart(self, next_s: float) -> None:
@@ -202,7 +206,7 @@ class ContainerLife:
             "", "", self.name, self._forgotten, "exited", exit_code=RESTARTING_ALL_CODE, reason=RESTARTING_ALL,
             message=RESTARTING_ALL_TEXT,
         )  # fmt: skip
-        self.waiting = Waiting(RESTARTING_ALL, RESTARTING_ALL_TEXT)
+        self.waiting = WaitingState(RESTARTING_ALL, RESTARTING_ALL_TEXT)
         self.starts = BackOff()
         self.not_before_s = next_s
 
@@ -215,17 +219,19 @@ class ContainerLife:
     def wait(self, reason: str, message: str = "") -> bool:
         """Sets the reason for waiting. Returns whether it is new."""
         is_new = self.waiting is None or self.waiting.reason != reason
-        self.waiting = Waiting(reason, message)
+        self.waiting = WaitingState(reason, message)
         return is_new
 
     def retry(self) -> None:
-        """Ends all waiting times: the cause of earlier failures may be gone."""
+        """Cancels all backoffs, because the cause of earlier failures may be gone."""
         self.starts, self.pulls = BackOff(), BackOff()
         self.not_before_s, self.pull_failure = 0.0, None
 
-    def answer_probes(self, *, is_ready: bool) -> None:
-        """Decides the results of all probes, instead of running them. is_ready: of the readiness probe; others succeed."""
-        self.probes = [] if is_ready else [Probing.answered("readiness", False)]
+    def set_probe_results(self, *, is_ready: bool) -> None:
+        """Sets the results of all probes instead of running them. The readiness probe gets `is_ready`; the others
+        succeed.
+        """
+        self.probes = [] if is_ready else [Probing.constant("readiness", False)]
 
     def _begin(self) -> None:
         """Resets the state for a new container in the runtime."""

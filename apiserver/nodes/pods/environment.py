@@ -14,12 +14,12 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 
 from apiserver.client import Object
-from apiserver.nodes.pods.pod_fields import PodFacts, field_text, find_container, resource_text
+from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_text, find_container, resource_text
 from apiserver.nodes.reports import os_error_text
 from apiserver.nodes.runtimes import RuntimeFailure, read_beneath
 
 MAX_BYTES = 1 << 20
-"""A file that is longer is rejected."""
+"""The maximum size of an env file."""
 _ENTRY = re.compile(
     r"[ \t]*(?:(?:#.*)?|(?P<name>[^=\s#](?:[^=\n]*[^=\s])?)=(?:'(?P<value>[^']*)'(?:[ \t]+#.*|[ \t]*)|[ \t]+(?:#.*)?))(?:\n|\Z)"
 )
@@ -61,9 +61,13 @@ def expand_sub_path(mount: Object, variables: Mapping[str, str]) -> str:
 
 
 async def build_environment(
-    facts: PodFacts, container: Object, services: Iterable[Object], find: Find, volumes: Mapping[str, Path] = {}
+    facts: DownwardApiSource,
+    container: Object,
+    services: Iterable[Object],
+    find: Find,
+    volumes: Mapping[str, Path] = {},
 ) -> dict[str, str]:
-    """services: of all namespaces. volumes: the directories of the pod's volumes.
+    """Builds a container's environment from the `services` of all namespaces and the pod's `volumes` directories.
 
     Raises RuntimeFailure if a referenced object, file or key does not exist.
     """
@@ -100,7 +104,7 @@ def _from_file(reference: Object, volumes: Mapping[str, Path]) -> str | None:
 
 
 async def _value(
-    facts: PodFacts, container: Object, variable: Object, variables: Mapping[str, str], find: Find
+    facts: DownwardApiSource, container: Object, variable: Object, variables: Mapping[str, str], find: Find
 ) -> str | None:
     source = variable.get("valueFrom")
     if not source:

@@ -1,4 +1,4 @@
-"""The values of fieldRef and resourceFieldRef, with which a container gets fields of its own pod as variables or files. Pure.
+"""The downward API: the values of fieldRef and resourceFieldRef. Pure functions.
 
 Source: Kubernetes pkg/fieldpath and pkg/api/v1/resource.
 """
@@ -17,8 +17,8 @@ from apiserver.objects.meta import parse_quantity
 _KEYED = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
 
 
-class PodFacts(NamedTuple):
-    """pod: as in the API. allocatable: the node's resources, which are the limits of containers without limits."""
+class DownwardApiSource(NamedTuple):
+    """The inputs of the downward API. The node's `allocatable` resources are the default limits of containers."""
 
     pod: Object
     pod_address: str
@@ -26,7 +26,7 @@ class PodFacts(NamedTuple):
     allocatable: Mapping[str, str]
 
 
-def field_text(facts: PodFacts, path: str) -> str:
+def field_text(facts: DownwardApiSource, path: str) -> str:
     """The value of a field, such as "metadata.name". Raises ValueError for an unknown one."""
     metadata, spec = facts.pod["metadata"], facts.pod["spec"]
     keyed = _KEYED.fullmatch(path)
@@ -51,7 +51,7 @@ def field_text(facts: PodFacts, path: str) -> str:
     return str(values[path])
 
 
-def resource_text(facts: PodFacts, container: Object, reference: Object) -> str:
+def resource_text(facts: DownwardApiSource, container: Object, reference: Object) -> str:
     """A request or limit of the container, in units of the divisor and rounded up, such as "250" for 250m with divisor 1m."""
     kind, _, resource = reference["resource"].partition(".")
     resources = container.get("resources") or {}

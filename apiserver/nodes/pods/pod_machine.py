@@ -1,8 +1,8 @@
 """The lifecycle of one pod on a node, as a state machine without I/O and without a clock.
 
-    containers in the runtime ─► see ────┐
-    the pod in the API ────────► update ─┼─► advance(now) ─► Actions ─► … ─► finish(action, now)
-    time ─── due_s ◄─────────────────────┘        └─► events; the status: pod_report.py
+    containers in the runtime ─► on_runtime_change ─┐
+    the pod in the API ────────► update ────────────┼─► advance(now) ─► PodActions ─► … ─► finish(action, now)
+    time ─── due_s ◄────────────────────────────────┘        └─► events; the status: pod_report.py
 
 The order of events:
 
@@ -10,7 +10,7 @@ The order of events:
             ─► end: preStop hooks and TERM to the containers; then to sidecars, the last one first ─► the sandbox stops
 
 Decisions depend on the present state of the runtime, and not on earlier actions, so that a restarted kubelet can continue with
-its pods. For every action that `advance` returns, the caller has to call `finish`, after a `see` that shows its effect.
+its pods. For every action that `advance` returns, the caller must call `finish`, after `on_runtime_change` shows its effect.
 
 Source of the rules and texts: Kubernetes 1.36, pkg/kubelet/kuberuntime.
 """
@@ -20,21 +20,21 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from apiserver.client import Object, is_finished
-from apiserver.nodes.pods.actions import RETRY_S, Action, Agenda, Failure, PodEvent, Verb
-from apiserver.nodes.pods.container_life import ContainerLife, Role, Waiting
+from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, Agenda, PodAction, PodEvent, Verb
+from apiserver.nodes.pods.container_life import ContainerLife, Role, WaitingState
 from apiserver.nodes.pods.pod_size import PodSize, adopt_size
 from apiserver.nodes.pods.running_containers import RunningContainers
 from apiserver.nodes.reports import BackOff, duration_text, pod_text
 from apiserver.nodes.runtimes import Container, Sandbox
 from apiserver.objects.meta import is_condition_true, parse_time
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 FIRST_MOUNT_RETRY_S = 0.5
 LAST_MOUNT_RETRY_S = 122.0
 SHOW_PULL_FAILURE_S = 2.0
 """How long the status shows ErrImagePull before it changes to ImagePullBackOff."""
 CANCELLABLE: tuple[Verb, ...] = ("mount", "pull")
-"""Actions that may be cancelled when the pod has to end. `finish` then gets a Failure."""
+"""The actions that may be cancelled when the pod terminates. `finish` then gets an ActionFailure."""
 CONTAINER_FIELDS: tuple[tuple[str, Role], ...] = (
     ("initContainers", "init"),
     ("containers", "main"),
@@ -45,18 +45,20 @@ CONTAINER_FIELDS: tuple[tuple[str, Role], ...] = (
 class PodMachine:
     """The state of one pod.
 
-    pod               as in the API; its status shows what happened before this kubelet started
-    lives             the containers, by name
-    due_s             when to call `advance` again at the latest; None: only after a change
-    events            to be sent and removed by the caller
-    is_ending         whether nothing is started any more
-    is_over           whether nothing runs any more, or will run again
-    has_final_status  whether an earlier kubelet has reported the end of the pod
-    is_rejected       whether the pod was rejected
-    is_restarting     whether all containers are being ended so that they run again
-    was_initialized   whether this has happened before
-    reason, message   for the status, if the pod has failed as a whole
-    size              the resources of its containers, and whether they are being changed
+    Attributes:
+        pod: The pod from the API server. Its status shows what happened before this kubelet started.
+        lives: The state of each container, by name.
+        due_s: The latest time at which to call `advance` again, or None to wait for a change.
+        events: The pending events, which the caller sends and removes.
+        is_ending: Whether the pod is terminating, so that nothing more is started.
+        is_over: Whether all containers have exited for good.
+        has_final_status: Whether an earlier kubelet has reported a terminal phase.
+        is_rejected: Whether the kubelet rejected the pod at admission.
+        is_restarting: Whether all containers are being stopped for a restart.
+        was_initialized: Whether the pod has been initialized before.
+        reason: The status reason if the whole pod has failed.
+        message: The status message in that case.
+        size: The resources of its containers, and the state of a resize.
     """
 
     def __init__(self, pod: Object, now_s: float) -> None:
@@ -77,8 +79,8 @@ class PodMachine:
         self._end_by_s: float | None = now_s if self.is_over else None
         self._is_gone = False
         self._busy: set[Verb] = set()
-        self._old: list[Action] = []
-        self._removed: set[Action] = set()
+        self._old: list[PodAction] = []
+        self._removed: set[PodAction] = set()
         self._not_before_s: dict[Verb, float] = {}
         self._mount_failures = 0
         self._running = RunningContainers(self._agenda, self.size)
@@ -93,15 +95,15 @@ class PodMachine:
         self.size.update(pod)
         self._add_containers()
 
-    def reject(self, objection: Failure) -> None:
+    def reject(self, rejection: ActionFailure) -> None:
         """Called if the pod cannot run on this node."""
         self.is_rejected = self.is_over = True
         self._end_by_s = self._agenda.now_s
-        self.reason, self.message = objection.reason, f"Pod was rejected: {objection.message}"
-        self._agenda.record("Warning", objection.reason, objection.message)
+        self.reason, self.message = rejection.reason, f"Pod was rejected: {rejection.message}"
+        self._agenda.record("Warning", rejection.reason, rejection.message)
 
     def retry(self) -> None:
-        """Called when something has changed that earlier failures may have been due to. Nothing waits for its back-off then."""
+        """Cancels all backoffs. Called after a change that may have removed the cause of earlier failures."""
         self._not_before_s.clear()
         self._mount_failures = 0
         for life in self.lives.values():
@@ -124,12 +126,14 @@ class PodMachine:
             self.is_initialized = self.is_initialized or any(_is_in(life, sandbox) for life in self.of_role("main"))
         old = [container for found in by_name.values() for container in found[:-2]]
         kept = {container.sandbox_id for container in containers if container not in old}
-        self._old = [Action("remove_container", each.name, each.id, each.attempt) for each in old]
-        self._old += [Action("remove_sandbox", id=each.id) for each in self.sandboxes[:-1] if each.id not in kept]
+        self._old = [PodAction("remove_container", each.name, each.id, each.attempt) for each in old]
+        self._old += [PodAction("remove_sandbox", id=each.id) for each in self.sandboxes[:-1] if each.id not in kept]
 
-    def finish(self, action: Action, now_s: float, result: Failure | str | None = None) -> None:
-        """Called when an action was carried out or has failed. result: a Failure, the id of a pulled image, or None."""
-        failure, image = (result, "") if isinstance(result, Failure) else (None, result or "")
+    def finish(self, action: PodAction, now_s: float, result: ActionFailure | str | None = None) -> None:
+        """Called when an action has completed or failed. `result` is an ActionFailure, the ID of a pulled image, or
+        None.
+        """
+        failure, image = (result, "") if isinstance(result, ActionFailure) else (None, result or "")
         life = self.lives.get(action.name)
         if life is None:
             self._finish_pod_action(action, failure, now_s)
@@ -149,10 +153,10 @@ class PodMachine:
 
     # ------------------------------------------------------------------------------------------------ outputs
 
-    def advance(self, now_s: float) -> list[Action]:
+    def advance(self, now_s: float) -> list[PodAction]:
         """Returns the actions to carry out now. Sets `due_s`."""
         self._agenda.begin(now_s)
-        actions: list[Action] = []
+        actions: list[PodAction] = []
         self._check_end()
         if self._end_by_s is None:
             actions += self._run()
@@ -195,13 +199,13 @@ class PodMachine:
 
     # ------------------------------------------------------------------------------------------------ starting
 
-    def _run(self) -> Iterator[Action]:
+    def _run(self) -> Iterator[PodAction]:
         sandbox, main = self.sandbox, self.of_role("main")
         if sandbox is None and any(life.has_ended for life in main) and not any(life.is_restarted for life in main):
             self._end(self._agenda.now_s)
             return
         if not self.has_volumes:
-            yield from self._once(Action("mount"))
+            yield from self._once(PodAction("mount"))
         if sandbox is None:
             if self.has_volumes:
                 yield from self._run_sandbox()
@@ -221,10 +225,10 @@ class PodMachine:
         if self.is_initialized:
             yield from self._run_main()
 
-    def _run_sandbox(self) -> Iterator[Action]:
+    def _run_sandbox(self) -> Iterator[PodAction]:
         """Creates the sandbox of a new pod, or a new one if the last one has ended, with all its containers."""
         attempt = self.sandboxes[-1].attempt + 1 if self.sandboxes else 0
-        for action in self._once(Action("run_sandbox", attempt=attempt)):
+        for action in self._once(PodAction("run_sandbox", attempt=attempt)):
             if attempt:
                 self._agenda.record(
                     "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."
@@ -232,7 +236,7 @@ class PodMachine:
             self.is_initialized = False
             yield action
 
-    def _stop_to_restart(self) -> Iterator[Action]:
+    def _stop_to_restart(self) -> Iterator[PodAction]:
         """Ends all containers because of a restart rule. They run again then, beginning with the init containers."""
         lives = self.of_role("init", "sidecar", "main")
         alive = [life for life in lives if life.is_running or life.is_busy]
@@ -247,7 +251,7 @@ class PodMachine:
             for life in lives:
                 life.restart(next_s)
 
-    def _initialize(self, sandbox: Sandbox) -> Iterator[Action]:
+    def _initialize(self, sandbox: Sandbox) -> Iterator[PodAction]:
         """Runs the init containers in order: each waits for the end of the one before it, or for the start of a sidecar."""
         for life in self.of_role("init", "sidecar"):
             if life.role == "sidecar":
@@ -262,7 +266,7 @@ class PodMachine:
                 return
         self.is_initialized = True
 
-    def _run_main(self) -> Iterator[Action]:
+    def _run_main(self) -> Iterator[PodAction]:
         main = self.of_role("main")
         for life in main:
             if life.is_running or life.is_restarted:
@@ -270,24 +274,24 @@ class PodMachine:
         if all(life.has_ended and not life.is_restarted and not life.is_busy for life in main):
             self._end(self._agenda.now_s + self._running.grace_s)
 
-    def _keep_running(self, life: ContainerLife) -> Iterator[Action]:
+    def _keep_running(self, life: ContainerLife) -> Iterator[PodAction]:
         """Starts a container, or stops it so that it can be started again."""
         if not life.is_running:
             yield from self._start(life)
             return
         yield from self._running.keep(life)
 
-    def _start(self, life: ContainerLife) -> Iterator[Action]:
+    def _start(self, life: ContainerLife) -> Iterator[PodAction]:
         """The next step towards a running container: waiting, pulling its image, or starting it."""
         if life.is_busy or not self.has_volumes or self._is_in_back_off(life):
             return
         life.is_busy = True
         if not life.image:
-            yield Action("pull", life.name)
+            yield PodAction("pull", life.name)
             return
         if life.has_ended and life.current is not None:
             life.starts.next(life.current.finished_s, self._agenda.now_s)
-        yield Action("start", life.name, attempt=life.next_attempt, detail=life.image)
+        yield PodAction("start", life.name, attempt=life.next_attempt, detail=life.image)
 
     def _is_in_back_off(self, life: ContainerLife) -> bool:
         ended = life.current
@@ -312,7 +316,7 @@ class PodMachine:
     # ------------------------------------------------------------------------------------------------ ending
 
     def _check_end(self) -> None:
-        """Ends a pod that is deleted or has run for too long. A second deletion can shorten the grace period."""
+        """Terminates a pod that is deleted or past its deadline. A second deletion can shorten the grace period."""
         if self.is_over:
             return
         if self._is_gone:
@@ -329,7 +333,7 @@ class PodMachine:
     def _end(self, by_s: float) -> None:
         self._end_by_s = by_s if self._end_by_s is None else min(by_s, self._end_by_s)
 
-    def _stop_all(self, by_s: float) -> Iterator[Action]:
+    def _stop_all(self, by_s: float) -> Iterator[PodAction]:
         alive = [life for life in self.lives.values() if life.is_running or life.is_busy]
         for position, life in enumerate(alive):
             others = [other for other in alive if other.role != "sidecar"] + alive[position + 1 :]
@@ -338,15 +342,15 @@ class PodMachine:
             return
         for sandbox in self.sandboxes:
             if sandbox.is_ready:
-                yield from self._once(Action("stop_sandbox", id=sandbox.id))
+                yield from self._once(PodAction("stop_sandbox", id=sandbox.id))
                 return
         self.is_over = True
         if self.is_deleted:
-            yield from self._once(Action("remove_pod"))
+            yield from self._once(PodAction("remove_pod"))
 
     # ------------------------------------------------------------------------------------------------ results
 
-    def _finish_pull(self, life: ContainerLife, failure: Failure | None, image: str, now_s: float) -> None:
+    def _finish_pull(self, life: ContainerLife, failure: ActionFailure | None, image: str, now_s: float) -> None:
         life.is_busy = False
         life.image = image
         life.pull_failure = None
@@ -360,10 +364,10 @@ class PodMachine:
             life.pull_failure = now_s, life.waiting
 
     def _fail(self, life: ContainerLife, reason: str, message: str, *, is_named: bool = False) -> None:
-        life.waiting = Waiting(reason, message)
+        life.waiting = WaitingState(reason, message)
         self._agenda.record("Warning", "Failed", f"Error: {reason if is_named else message}", life)
 
-    def _finish_pod_action(self, action: Action, failure: Failure | None, now_s: float) -> None:
+    def _finish_pod_action(self, action: PodAction, failure: ActionFailure | None, now_s: float) -> None:
         self._busy.discard(action.verb)
         # A sandbox that cannot be removed is removed with the pod.
         if failure is None or action.verb == "remove_sandbox":
@@ -372,10 +376,10 @@ class PodMachine:
         self._not_before_s[action.verb] = now_s + RETRY_S
         if action.verb == "mount":
             self._mount_failures += 1
-            wait_s = back_off_s(self._mount_failures, FIRST_MOUNT_RETRY_S, LAST_MOUNT_RETRY_S)
+            wait_s = backoff_s(self._mount_failures, FIRST_MOUNT_RETRY_S, LAST_MOUNT_RETRY_S)
             self._not_before_s["mount"] = now_s + wait_s
         if action.verb == "run_sandbox":
-            failure = Failure("FailedCreatePodSandBox", f"Failed to create pod sandbox: {failure.message}")
+            failure = ActionFailure("FailedCreatePodSandBox", f"Failed to create pod sandbox: {failure.message}")
         if not self.is_ending:
             self._agenda.record("Warning", failure.reason or "FailedSync", failure.message)
 
@@ -397,7 +401,7 @@ class PodMachine:
                     own_role: Role = "sidecar" if is_sidecar else role
                     self.lives[name] = ContainerLife(container, own_role, policy, known.get(name))
 
-    def _once(self, action: Action) -> Iterator[Action]:
+    def _once(self, action: PodAction) -> Iterator[PodAction]:
         """Yields an action for the whole pod, unless it is being carried out, or has just failed."""
         if action.verb not in self._busy and self._agenda.is_time(self._not_before_s.get(action.verb, 0.0)):
             self._busy.add(action.verb)

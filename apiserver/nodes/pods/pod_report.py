@@ -29,14 +29,14 @@ _NOT_FOUND = {
 }
 
 
-class Host(NamedTuple):
-    """The properties of the node that a pod's status contains. runtime: the name of the container runtime."""
+class HostInfo(NamedTuple):
+    """The properties of the node that appear in a pod's status. `runtime` is the name of the container runtime."""
 
     address: str
     runtime: str
 
 
-def build_status(machine: PodMachine, host: Host, now_s: float) -> Object:
+def build_status(machine: PodMachine, host: HostInfo, now_s: float) -> Object:
     """The pod's whole status, without the fields that other clients write."""
     pod = machine.pod
     phase = phase_of(machine)

@@ -1,7 +1,7 @@
-"""The resources of a pod and its containers: those that they have, and those that they want. Pure.
+"""The desired and allocated resources of a pod and its containers, for in-place resizes. No I/O.
 
-The kubelet sets `objection` while the node has no room for a resize; the containers then keep what they have.
-Source of the rules: Kubernetes pkg/kubelet/allocation and pkg/kubelet/kuberuntime.
+The kubelet sets `rejection` while a resize does not fit on the node. The containers then keep their resources.
+Upstream: pkg/kubelet/allocation and pkg/kubelet/kuberuntime.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from collections.abc import Iterator, Mapping
 from apiserver.client import Object
 from apiserver.nodes.pods.actions import PodEvent
 from apiserver.nodes.pods.container_life import POD, ContainerLife
-from apiserver.nodes.reports import ResizeObjection, Resizing, reported_resources
+from apiserver.nodes.reports import ResizeRejection, Resizing, reported_resources
 
 
 class PodSize:
-    """pod: as in the API. lives: its containers by name."""
+    """The resources of one pod. `lives` has the state of its containers by name."""
 
     def __init__(self, pod: Object, lives: Mapping[str, ContainerLife]) -> None:
         self.update(pod)
-        self.objection: ResizeObjection | None = None
+        self.rejection: ResizeRejection | None = None
         self.resizing = Resizing(pod)
         self._lives = lives
 
@@ -43,7 +43,7 @@ class PodSize:
     @property
     def granted_pod(self) -> Object:
         """The pod, with the resources that the node gives it."""
-        if self.objection is None:
+        if self.rejection is None:
             return self.pod
         spec = dict(self.pod["spec"])
         for field in ("initContainers", "containers"):
@@ -56,13 +56,13 @@ class PodSize:
 
     def granted(self, life: ContainerLife) -> Object:
         """The resources that the node gives a container."""
-        is_kept = self.objection is not None and life.current is not None
+        is_kept = self.rejection is not None and life.current is not None
         return life.resources if is_kept else self._wanted.get(life.name, {})
 
     def follow(self) -> Iterator[PodEvent]:
         """The events about resizes since the last call."""
         is_done = all(life.resources == self.granted(life) for life in self._running())
-        for event in self.resizing.follow(self.pod, self.objection, is_done=is_done):
+        for event in self.resizing.follow(self.pod, self.rejection, is_done=is_done):
             yield PodEvent(*event)
 
     def fail(self, error: str) -> PodEvent:

@@ -1,4 +1,4 @@
-"""Decides when a container is probed, and counts the results. Pure."""
+"""Probe scheduling and the counting of results against thresholds. No I/O."""
 
 from __future__ import annotations
 
@@ -10,17 +10,19 @@ ProbeKind = Literal["startup", "readiness", "liveness"]
 PROBE_KINDS: tuple[ProbeKind, ...] = ("startup", "readiness", "liveness")
 FIRST_EXTRA_S = 0.1
 NOT_DONE = "Error"
-"""The reason of a Failure if the probe could not be run, so that the state of the container is unknown."""
+"""The reason of an ActionFailure if the probe could not be run, so that the container's state is unknown."""
 
 
 class Probing:
     """One probe of one running container.
 
-    result: True or False after as many equal results in a row as the threshold requires; None before. next_s: when the next probe
-    is due. is_running: whether a probe is being carried out.
+    A container that has just started is probed more often than its period says, after 0.1 s, 0.2 s, 0.4 s and so on.
+    Otherwise it might become ready a whole period late. Of these extra probes, only successes count.
 
-    A container that has just started is probed more often than its period says, after 0.1 s, 0.2 s, 0.4 s and so on: otherwise it
-    might become ready a whole period late. Of these extra probes only successes count.
+    Attributes:
+        result: True or False once the threshold of consecutive results is reached, and None before.
+        next_s: When the next probe is due.
+        is_running: Whether a probe is in progress.
     """
 
     __slots__ = (
@@ -39,7 +41,7 @@ class Probing:
         self._extra_s = FIRST_EXTRA_S
 
     @classmethod
-    def answered(cls, kind: ProbeKind, result: bool) -> Probing:
+    def constant(cls, kind: ProbeKind, result: bool) -> Probing:
         """A probe that always has this result, and is never run."""
         probe = cls(kind, {}, 0.0)
         probe.result, probe.is_running = result, True
@@ -66,7 +68,7 @@ class Probing:
         self.next_s = self._tick_s
 
     def end(self, is_well: bool | None, now_s: float) -> bool:
-        """Returns whether the result counts. is_well: whether the probe has succeeded; None if it could not be run."""
+        """Records a result, and returns whether it counts. `is_well` is None if the probe could not be run."""
         self.is_running = False
         if not is_well and self.kind != "liveness" and self._last is not True and self._extra_s < self._period_s:
             self.next_s = min(self._tick_s, now_s + self._extra_s)
@@ -82,7 +84,7 @@ class Probing:
 
 
 def find_port(container: Object, place: Object) -> int:
-    """The port of a probe or hook, which may give its name. place: httpGet or tcpSocket. Raises ValueError for unknown names."""
+    """Resolves the port, which may be named, of an httpGet or tcpSocket action. Raises ValueError for an unknown name."""
     port = place.get("port") or 80
     if isinstance(port, int) or port.isdigit():
         return int(port)

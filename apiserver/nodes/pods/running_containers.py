@@ -1,4 +1,4 @@
-"""What happens to the containers of a pod while they run: hooks, probes, resizes, and the steps in which they are stopped. Pure.
+"""Lifecycle hooks, probes, resizes and graceful termination of running containers. No I/O.
 
 Source of the rules and texts: Kubernetes pkg/kubelet/kuberuntime.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator
 
-from apiserver.nodes.pods.actions import RETRY_S, Action, Agenda, Failure
+from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, Agenda, PodAction
 from apiserver.nodes.pods.container_life import IMAGE, ContainerLife, Ending
 from apiserver.nodes.pods.pod_size import PodSize
 from apiserver.nodes.reports import needs_restart
@@ -20,7 +20,7 @@ MAY_RUN_AGAIN = ("Always", "OnFailure")
 
 
 class RunningContainers:
-    """agenda: of the pod's state machine. size: the resources of the pod, and its newest spec."""
+    """Handles the running containers of a PodMachine, whose `agenda` it shares. `size` has the pod's latest spec."""
 
     def __init__(self, agenda: Agenda, size: PodSize) -> None:
         self._agenda = agenda
@@ -31,11 +31,11 @@ class RunningContainers:
         given = self._size.pod["spec"].get("terminationGracePeriodSeconds")
         return DEFAULT_GRACE_S if given is None else float(given)
 
-    def keep(self, life: ContainerLife) -> Iterator[Action]:
+    def keep(self, life: ContainerLife) -> Iterator[PodAction]:
         """The next steps for a container that should run. It is stopped if it has to be started again."""
         if life.post_start == "due" and life.current is not None:
             life.post_start = "running"
-            yield Action("hook", life.name, life.current.id, detail="postStart")
+            yield PodAction("hook", life.name, life.current.id, detail="postStart")
         if life.kill_by_s is None:
             self._check_health(life)
         if life.kill_by_s is None:
@@ -43,7 +43,7 @@ class RunningContainers:
         if life.kill_by_s is not None:
             yield from self.stop(life, life.kill_by_s)
 
-    def stop(self, life: ContainerLife, by_s: float, *, is_its_turn: bool = True) -> Iterator[Action]:
+    def stop(self, life: ContainerLife, by_s: float, *, is_its_turn: bool = True) -> Iterator[PodAction]:
         """The next step of stopping a container: the preStop hook, waiting for its turn, TERM. All within the grace period."""
         if not life.is_running or life.current is None:
             return
@@ -56,7 +56,7 @@ class RunningContainers:
                 self._agenda.record("Normal", "Killing", f"Stopping container {life.name}", life)
             if "preStop" in (life.spec.get("lifecycle") or {}) and by_s > now_s:
                 ending.step = "hook"
-                yield Action("hook", life.name, id, detail="preStop", time_s=by_s - now_s)
+                yield PodAction("hook", life.name, id, detail="preStop", time_s=by_s - now_s)
         ending.by_s = min(by_s, ending.by_s)
         is_late = self._agenda.is_time(ending.by_s)
         if ending.step == "sent":
@@ -65,9 +65,9 @@ class RunningContainers:
         elif not is_late and (ending.step == "hook" or not is_its_turn or not self._agenda.is_time(life.not_before_s)):
             return
         ending.step, ending.sent_by_s = "sent", ending.by_s
-        yield Action("stop", life.name, id, time_s=max(ending.by_s - now_s, MIN_GRACE_S))
+        yield PodAction("stop", life.name, id, time_s=max(ending.by_s - now_s, MIN_GRACE_S))
 
-    def probe(self, lives: Iterable[ContainerLife], *, is_ending: bool) -> Iterator[Action]:
+    def probe(self, lives: Iterable[ContainerLife], *, is_ending: bool) -> Iterator[PodAction]:
         """Starts the probes that are due. While a pod ends, only its readiness is probed."""
         for life in lives:
             if not life.is_running or life.current is None or life.post_start or life.kill_by_s is not None:
@@ -77,9 +77,9 @@ class RunningContainers:
                 is_wanted = probe.kind == "readiness" if is_ending else (probe.kind == "startup") != has_started
                 if is_wanted and not probe.is_over and not probe.is_running and self._agenda.is_time(probe.next_s):
                     probe.begin(self._agenda.now_s)
-                    yield Action("probe", life.name, life.current.id, detail=probe.kind, time_s=probe.timeout_s)
+                    yield PodAction("probe", life.name, life.current.id, detail=probe.kind, time_s=probe.timeout_s)
 
-    def finish(self, life: ContainerLife, action: Action, failure: Failure | None, now_s: float) -> None:
+    def finish(self, life: ContainerLife, action: PodAction, failure: ActionFailure | None, now_s: float) -> None:
         """Called when a hook, a probe or a resize has ended."""
         if action.verb == "hook":
             self._finish_hook(life, action, failure)
@@ -103,7 +103,7 @@ class RunningContainers:
         again = ", will be restarted" if life.restart_policy in MAY_RUN_AGAIN else ""
         self._kill(life, f"Container {life.name} {why}{again}", grace_s)
 
-    def _resize(self, life: ContainerLife) -> Iterator[Action]:
+    def _resize(self, life: ContainerLife) -> Iterator[PodAction]:
         """Gives a running container the resources of its spec, or restarts it with them."""
         wanted = self._size.granted(life)
         if wanted == life.resources or life.current is None:
@@ -114,15 +114,19 @@ class RunningContainers:
             self._kill(life, f"Container {life.name} resize requires restart", self.grace_s)
             return
         life.resize_s = None
-        yield Action("resize", life.name, life.current.id, detail=json.dumps(wanted))
+        yield PodAction("resize", life.name, life.current.id, detail=json.dumps(wanted))
 
     def _kill(self, life: ContainerLife, why: str, grace_s: float) -> None:
         """Ends a container of a pod that continues to run."""
         life.kill_by_s = self._agenda.now_s + grace_s
         self._agenda.record("Normal", "Killing", why, life)
 
-    def _finish_probe(self, life: ContainerLife, action: Action, failure: Failure | None, now_s: float) -> None:
-        """failure: its reason is "" if the probe has failed, and not empty if the probe could not be run."""
+    def _finish_probe(
+        self, life: ContainerLife, action: PodAction, failure: ActionFailure | None, now_s: float
+    ) -> None:
+        """Records a probe's result. The reason of `failure` is "" if the probe failed, and not empty if it could not be
+        run.
+        """
         probe = next(probe for probe in life.probes if probe.kind == action.detail)
         counts = probe.end(None if failure is not None and failure.reason else failure is None, now_s)
         if failure is not None and counts:
@@ -131,7 +135,7 @@ class RunningContainers:
                 "Warning", "Unhealthy", f"{probe.kind.capitalize()} probe {what}: {failure.message}", life
             )
 
-    def _finish_hook(self, life: ContainerLife, action: Action, failure: Failure | None) -> None:
+    def _finish_hook(self, life: ContainerLife, action: PodAction, failure: ActionFailure | None) -> None:
         if action.detail == "preStop":
             if failure is not None:
                 self._agenda.record("Warning", "FailedPreStopHook", "PreStopHook failed", life)
@@ -143,7 +147,9 @@ class RunningContainers:
             self._agenda.record("Warning", "FailedPostStartHook", "PostStartHook failed", life)
             self._kill(life, "FailedPostStartHook", self.grace_s)
 
-    def _finish_resize(self, life: ContainerLife, action: Action, failure: Failure | None, now_s: float) -> None:
+    def _finish_resize(
+        self, life: ContainerLife, action: PodAction, failure: ActionFailure | None, now_s: float
+    ) -> None:
         life.resize_s = now_s
         if failure is None:
             life.resources = json.loads(action.detail)

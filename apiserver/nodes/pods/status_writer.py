@@ -1,7 +1,7 @@
-"""Writes the status of one pod to the API, and removes the pod at its end. What fails is repeated with growing delays.
+"""Writes the status of one pod, and deletes the pod after it has terminated. Retries with backoff.
 
-A status that others have overwritten is written again: controllers set pods to not ready while their node does not respond.
-Source of this rule: Kubernetes pkg/kubelet/status/status_manager.go, needsReconcile.
+A status that another client has overwritten is written again: controllers mark pods as not ready while their node does
+not respond. Upstream: pkg/kubelet/status/status_manager.go (needsReconcile).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
 from apiserver.nodes.reports import is_overwritten, is_reported, patch_of
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -23,9 +23,11 @@ LAST_RETRY_S = 30.0
 
 
 class StatusWriter:
-    """pod: as in the API at first. room: limits how many pods of a node are written at the same time.
+    """The status writer of one pod. `limiter` bounds the concurrent status writes of a node.
 
-    status: the last one. version: the pod's resourceVersion after the last write.
+    Attributes:
+        status: The latest status.
+        version: The pod's resourceVersion after the last write.
     """
 
     def __init__(
@@ -33,13 +35,13 @@ class StatusWriter:
         client: Client,
         clock: TimerClock,
         pod: Object,
-        room: AbstractAsyncContextManager[None] = nullcontext(),
+        limiter: AbstractAsyncContextManager[None] = nullcontext(),
     ) -> None:
         self.version = _version(pod)
         self._client = client
         self._clock = clock
         self._pod = pod  # as last seen
-        self._room = room
+        self._limiter = limiter
         self.status: Object = pod.get("status") or {}
         self._written = self.status
         self._stored: Object | None = self.status  # None: unknown, because a write has failed
@@ -113,11 +115,11 @@ class StatusWriter:
         return response
 
     async def _send(self, send: Callable[[], Awaitable[Object]]) -> Object | None:
-        """Returns the answer; None if the pod is gone, or another one has its name."""
+        """Returns the response, or None if the pod is gone or was replaced by one of the same name."""
         failures, rejection = 0, ""
         while True:
             try:
-                async with self._room:
+                async with self._limiter:
                     return await send()
             except StatusError as error:
                 if error.code in (404, 409):
@@ -129,7 +131,7 @@ class StatusWriter:
             except ServerUnreachableError:
                 pass
             failures += 1
-            await self._clock.sleep(back_off_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._clock.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
 
 
 def _version(pod: Object) -> int:

@@ -1,4 +1,4 @@
-"""What volumes consist of: the files of the types configMap, secret, downwardAPI and projected, and the volumes of claims."""
+"""The contents of configMap, secret, downwardAPI and projected volumes, and the lookup of PVCs."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import NamedTuple
 from apiserver.client import Client, Informer, InformerFactory, Object, TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.nodes.pods.environment import Find
-from apiserver.nodes.pods.pod_fields import PodFacts, field_text, find_container, resource_text
+from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_text, find_container, resource_text
 from apiserver.nodes.reports import os_error_text
 from apiserver.nodes.runtimes import RuntimeFailure
-from apiserver.objects.placement import claim_of, is_kept_for
+from apiserver.objects.placement import is_prebound_to, pvc_name_of
 
 FILE_KINDS = ("configMap", "secret", "downwardAPI", "projected")
 DEFAULT_MODE = 0o644
@@ -46,7 +46,9 @@ class Sources:
     async def follow(
         self, uid: str, on_change: Callable[[], object], resource: str, namespace: str, name: str
     ) -> Object | None:
-        """Returns the object or None, and calls `on_change` after each later change, until `leave`. uid: of the pod."""
+        """Returns the object or None. Calls `on_change` after each later change, until `leave` is called with the pod's
+        `uid`.
+        """
         informer = self._informers.informer(resource, namespace=namespace, field_selector=f"metadata.name={name}")
         users = self._users.get(informer)
         if users is None:
@@ -86,15 +88,15 @@ class VolumeError(Exception):
 
 
 async def find_claimed(pod: Object, volume: Object, find: Find) -> Object:
-    """The persistent volume that is bound to the claim of a volume. Raises VolumeError."""
+    """Returns the PersistentVolume that is bound to the volume's PVC. Raises VolumeError."""
     metadata = pod["metadata"]
-    name = claim_of(volume, metadata["name"])
+    name = pvc_name_of(volume, metadata["name"])
     claim = await find("persistentvolumeclaims", metadata["namespace"], name)
     if claim is None:
         raise VolumeError(f'persistentvolumeclaim "{name}" not found')
     bound = claim["spec"].get("volumeName") or ""
     found = await find("persistentvolumes", "", bound) if bound else None
-    if found is None or not is_kept_for(found, claim):  # everybody can name the volume of another claim
+    if found is None or not is_prebound_to(found, claim):  # any PVC can name the PersistentVolume of another
         raise VolumeError(f'persistentvolumeclaim "{name}" is not bound')
     return found
 
@@ -105,7 +107,7 @@ def mount_failure(volume: Object, error: Exception) -> RuntimeFailure:
     return RuntimeFailure("FailedMount", f'MountVolume.SetUp failed for volume "{volume["name"]}" : {why}')
 
 
-async def build_files(facts: PodFacts, volume: Object, find: Find, issue: IssueToken) -> Files:
+async def build_files(facts: DownwardApiSource, volume: Object, find: Find, issue: IssueToken) -> Files:
     """The files of a volume, by their paths. Raises VolumeError."""
     if "projected" not in volume:
         kind = next(kind for kind in FILE_KINDS if kind in volume)
@@ -118,7 +120,7 @@ async def build_files(facts: PodFacts, volume: Object, find: Find, issue: IssueT
 
 
 async def _source_files(
-    facts: PodFacts, kind: str, source: Object, mode: int | None, find: Find, issue: IssueToken
+    facts: DownwardApiSource, kind: str, source: Object, mode: int | None, find: Find, issue: IssueToken
 ) -> Files:
     mode = DEFAULT_MODE if mode is None else mode
     if kind == "serviceAccountToken":
@@ -155,7 +157,7 @@ def _content(kind: str, found: Object) -> dict[str, bytes]:
     }
 
 
-def _field(facts: PodFacts, item: Object) -> bytes:
+def _field(facts: DownwardApiSource, item: Object) -> bytes:
     try:
         if "fieldRef" in item:
             return field_text(facts, item["fieldRef"]["fieldPath"]).encode()

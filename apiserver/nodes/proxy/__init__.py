@@ -1,12 +1,12 @@
-"""Services for real nodes: kernel rules that forward connections to endpoints, and the cluster's DNS server.
+"""kube-proxy and cluster DNS for real nodes: nftables rules for Services, and a DNS server.
 
-service_ports   finds the endpoints of each port of a Service
-rules           builds the rules for the kernel's packet filter, and the changes between two sets of rules
-names           finds the DNS records for a name of the cluster
-dns_server      responds to DNS queries, and forwards those for other names to the machine's resolver
-gateways        connections from pods to endpoints outside their network, such as the API server
-node_ports      connections from this machine to Services
-service_proxy   runs all of this, and keeps it up to date
+service_ports   finds the endpoints of each Service port
+rules           builds nftables rules, and the diff between two rule sets
+names           the DNS records of Services and pods
+dns_server      serves cluster DNS, and forwards other queries to the host's resolver
+gateways        connects pods to endpoints outside the pod network, such as the API server
+node_ports      exposes NodePorts on localhost
+service_proxy   runs all of these and keeps them in sync
 """
 
 from apiserver.nodes.proxy.service_proxy import ServiceNetwork, ServiceProxy

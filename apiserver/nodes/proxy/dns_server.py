@@ -1,4 +1,4 @@
-"""The cluster's DNS server: answers queries for Services and pods, and forwards all others to the machine's resolver."""
+"""The cluster DNS server, like CoreDNS: resolves Services and pods, and forwards other queries to the host."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ _PORTS = (("dns", "UDP"), ("dns-tcp", "TCP"))
 
 PORT = 53
 MAX_QUESTIONS = 1000
-"""Limit of concurrent queries. Further ones get no answer, and clients repeat them."""
+"""The maximum number of concurrent queries. Further ones are dropped, and clients retry them."""
 MAX_ALIASES = 8
-"""Limit of CNAME records that follow each other."""
+"""The maximum length of a CNAME chain."""
 MAX_KNOWN, MAX_KNOWN_BYTES = 1000, 512
 """Number of answers that are kept until a Service or its endpoints change, and the largest query for which one is kept. When the
 cache is full, it is cleared."""
@@ -47,7 +47,7 @@ def find_resolvers() -> list[tuple[str, int]]:
 
 
 class DnsServer:
-    """Responds to DNS queries. resolvers: returns the (address, port) of servers for names outside the cluster, best first."""
+    """Serves DNS queries. `resolvers` returns the (address, port) of the upstream servers, best first."""
 
     def __init__(
         self, names: ClusterNames, resolvers: Callable[[], Sequence[tuple[str, int]]] = find_resolvers
@@ -82,14 +82,14 @@ class DnsServer:
             while True:
                 async with asyncio.timeout(IDLE_S):
                     question = await _read_message(reader)
-                answer = await self.answer(question, over_tcp=True)
+                answer = await self.resolve(question, over_tcp=True)
                 if answer is None:
                     return
                 writer.write(struct.pack("!H", len(answer)) + answer)
                 await writer.drain()
 
-    async def answer(self, question: bytes, *, over_tcp: bool = False) -> bytes | None:
-        """Answers a query. question, answer: DNS messages. Returns None if the question is not valid."""
+    async def resolve(self, question: bytes, *, over_tcp: bool = False) -> bytes | None:
+        """Returns the response to a DNS message, or None if the message is not a valid query."""
         id, asked = question[:2], question[2:]
         if self._changes != self._names.changes or len(self._known) >= MAX_KNOWN:
             self._known.clear()
@@ -103,7 +103,7 @@ class DnsServer:
         if len(query.question) != 1 or query.flags & dns.flags.QR:  # QR: an answer
             return None
         try:
-            response = self._names.answer(query)
+            response = self._names.resolve(query)
         except dns.exception.DNSException:  # the query or a Service contains a name that cannot exist
             return _build_failure(query).to_wire()
         if response is None:
@@ -127,7 +127,7 @@ class DnsServer:
             if last is None or last.rdtype != dns.rdatatype.CNAME or asked == dns.rdatatype.CNAME:
                 return
             onward = dns.message.make_query(last[0].target, asked)
-            found = self._names.answer(onward)
+            found = self._names.resolve(onward)
             if found is None:
                 relayed = await self._ask_resolvers(onward.to_wire(), over_tcp=False)
                 found = dns.message.from_wire(relayed) if relayed else None
@@ -161,7 +161,7 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._server.start(self._answer(data, address))
 
     async def _answer(self, question: bytes, address: tuple[str, int]) -> None:
-        answer = await self._server.answer(question)
+        answer = await self._server.resolve(question)
         if answer is not None:
             self._transport.sendto(answer, address)
 

@@ -1,4 +1,4 @@
-"""Gateways from the pods' network to endpoints that only this machine can reach, such as the API server."""
+"""TCP gateways from the pod network to endpoints that only the host can reach, such as the API server."""
 
 from __future__ import annotations
 

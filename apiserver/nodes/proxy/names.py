@@ -38,9 +38,9 @@ Records = list[tuple[str, str]]
 
 
 class ClusterNames:
-    """Answers DNS queries from the informers' copies of Services and EndpointSlices. domain: the cluster's.
+    """Resolves DNS queries in the cluster `domain` from the informer caches of Services and EndpointSlices.
 
-    changes: counts the changes of both. As long as it stays the same, so do the answers.
+    `changes` counts the updates of both caches. Responses stay the same as long as it does.
     """
 
     def __init__(self, services: Informer, slices: Informer, domain: str = "cluster.local") -> None:
@@ -58,8 +58,8 @@ class ClusterNames:
     def _count(self, _: Object) -> None:
         self.changes += 1
 
-    def answer(self, query: dns.message.Message) -> dns.message.Message | None:
-        """Answers a query. query: has one question. Returns None if the name is not in the cluster's domain."""
+    def resolve(self, query: dns.message.Message) -> dns.message.Message | None:
+        """Resolves a query with one question. Returns None if the name is not in the cluster domain."""
         name = query.question[0].name
         if name.is_subdomain(self._zone):
             labels = [label.decode("ascii", "replace").lower() for label in name.relativize(self._zone).labels]
@@ -70,7 +70,7 @@ class ClusterNames:
         return None
 
     def _respond(self, query: dns.message.Message, records: Records | None) -> dns.message.Message:
-        """Builds the response to a query. records: of all types; None if the name does not exist."""
+        """Builds the response to a query from `records` of all types. None means that the name does not exist."""
         response = dns.message.make_response(query, recursion_available=True)
         response.flags |= dns.flags.AA
         (question,) = query.question
@@ -93,7 +93,7 @@ class ClusterNames:
     # Names ------------------------------------------------------------------------------------------------------------
 
     def _find(self, labels: list[str]) -> Records | None:
-        """The records of a name. labels: those of the name, without the cluster's domain."""
+        """Returns the records of a name, given as its labels without the cluster domain."""
         match labels:
             case [] | ["svc"] | ["pod"]:
                 return []
@@ -109,7 +109,7 @@ class ClusterNames:
         return None
 
     def _find_in_service(self, service: Object, inner: list[str]) -> Records | None:
-        """inner: the labels before the Service's name. A headless Service without ready pods has no name."""
+        """Resolves the labels before a Service's name. A headless Service without ready pods has no name."""
         spec, name = service["spec"], self._name_of(service)
         if spec.get("type") == "ExternalName":
             return [] if inner else [("CNAME", spec["externalName"].rstrip(".") + ".")]

@@ -1,4 +1,4 @@
-"""Opens node ports on this machine, for browsers and other programs outside the pods' network."""
+"""Exposes the NodePorts of Services on localhost, for browsers and other clients outside the pod network."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 HOST = "127.0.0.1"
 RETRY_S = 30.0
-"""Pause after a port could not be opened."""
+"""The backoff after a port could not be opened."""
 
 
 class _Forwarding(NamedTuple):

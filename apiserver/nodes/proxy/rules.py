@@ -1,4 +1,4 @@
-"""Rules for the kernel's packet filter (nftables) that forward connections from a Service's address to an endpoint. Pure.
+"""Builds the nftables rules that forward Service addresses to endpoints, like kube-proxy's nftables mode.
 
     packet to 10.96.0.20:80 ─► find ─► map addresses ─► chain default/web/http ─► new destination 10.244.0.2:8080
 
@@ -28,7 +28,7 @@ table {table} {{
   chain from_pods {{ type nat hook prerouting priority dstnat; jump find; }}
   chain from_node {{ type nat hook output priority -100; jump find; }}
   chain hide_client {{ masquerade; }}
-  chain answers {{ type nat hook postrouting priority srcnat; ct status dnat {hide}; }}
+  chain responses {{ type nat hook postrouting priority srcnat; ct status dnat {hide}; }}
   chain no_endpoints {{
     ip daddr {services} meta l4proto tcp reject with tcp reset
     ip daddr {services} reject
@@ -39,12 +39,13 @@ table {table} {{
 """
 
 
-class Rules(NamedTuple):
-    """A set of rules.
+class RuleSet(NamedTuple):
+    """A set of nftables rules.
 
-    chains: rules by the chain's name. clients: names of the sets with an endpoint's clients, for session affinity.
-
-    entries: (map, key) → name of the chain.
+    Attributes:
+        chains: The rules by chain name.
+        clients: The names of the sets that hold an endpoint's clients, for session affinity.
+        entries: The chain name for each (map, key).
     """
 
     chains: dict[str, tuple[str, ...]]
@@ -52,24 +53,26 @@ class Rules(NamedTuple):
     entries: dict[tuple[str, str], str]
 
 
-NO_RULES = Rules({}, set(), {})
+NO_RULES = RuleSet({}, set(), {})
 
 
 def build_frame(nodes: str, service_range: str, *, hides_clients: bool) -> str:
-    """A table without Services, as input of `nft -f -`. It refuses connections to the service range that have no endpoint.
+    """Builds a table without Services, as input for `nft -f -`. It rejects connections to Service IPs without
+    endpoints.
 
-    nodes: the addresses with node ports, as an address or a set of nftables.
-
-    hides_clients: endpoints see the node's address as that of the client. This is necessary if the kernel does not filter packets
-    on a bridge: responses would bypass the tracking of connections. It always applies to pods that connect to themselves.
+    Args:
+        nodes: The addresses that have NodePorts, as one address or an nftables set.
+        service_range: The Service CIDR.
+        hides_clients: Masquerades clients behind the node's address. This is necessary if the kernel does not filter
+            bridged packets, because responses would bypass conntrack. Hairpin connections are always masqueraded.
     """
     hide = "goto hide_client" if hides_clients else "ip saddr . ip daddr vmap @selves"
     return _FRAME.format(table=TABLE, nodes=nodes, services=service_range, hide=hide)
 
 
-def build_rules(ports: Iterable[ServicePort]) -> Rules:
+def build_rules(ports: Iterable[ServicePort]) -> RuleSet:
     """A port without endpoints has no rules: connections to it are rejected. For the same address, the first port wins."""
-    rules = Rules({}, set(), {})
+    rules = RuleSet({}, set(), {})
     for port in ports:
         if not port.endpoints:
             continue
@@ -93,7 +96,7 @@ def _balance(port: ServicePort) -> str:
     return f"meta l4proto {port.protocol} dnat ip to numgen random mod {len(port.endpoints)} map {{ {targets} }}"
 
 
-def _add_affinity(rules: Rules, chain: str, port: ServicePort) -> None:
+def _add_affinity(rules: RuleSet, chain: str, port: ServicePort) -> None:
     """Each endpoint has a chain, and a set of the same name with its clients."""
     names = [f"{chain}/{address}/{number}" for address, number in port.endpoints]
     for name, (address, number) in zip(names, port.endpoints, strict=True):
@@ -107,13 +110,13 @@ def _add_affinity(rules: Rules, chain: str, port: ServicePort) -> None:
     rules.chains[chain] = (*known, f"numgen random mod {len(names)} vmap {{ {choices} }}")
 
 
-def build_changes(old: Rules, new: Rules) -> str:
+def build_changes(old: RuleSet, new: RuleSet) -> str:
     """The commands that change the old rules into the new ones, as input of `nft -f -`; "" if nothing has changed."""
     return "".join(f"{command}\n" for command in _commands(old, new))
 
 
-def _commands(old: Rules, new: Rules) -> Iterator[str]:
-    """In an order in which nothing is used before it exists, or removed while it is used."""
+def _commands(old: RuleSet, new: RuleSet) -> Iterator[str]:
+    """Yields the commands in an order in which nothing is used before it exists, or removed while it is in use."""
     for (where, key), _ in sorted(old.entries.items() - new.entries.items()):
         yield f"delete element {TABLE} {where} {{ {key} }}"
     changed = [name for name, rules in new.chains.items() if old.chains.get(name) != rules]

@@ -23,9 +23,11 @@ Endpoint = tuple[str, int]
 class ServicePort(NamedTuple):
     """A port of a Service, with its endpoints.
 
-    name: "namespace/service/port". protocol: "tcp", "udp" or "sctp". node_port: 0 for none.
-
-    affinity_s: a client gets the same endpoint until it has been idle for this long; 0: each connection gets a random endpoint.
+    Attributes:
+        name: "namespace/service/port".
+        protocol: "tcp", "udp" or "sctp".
+        node_port: The NodePort, or 0.
+        affinity_s: The idle timeout of session affinity. With 0, each connection gets a random endpoint.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Makes the Services of a cluster work in the network of this machine's pods.
+"""The Service proxy: keeps nftables rules, cluster DNS and NodePorts in sync with Services. Upstream: pkg/proxy.
 
 Services, EndpointSlices (watch) ─► service_ports ─► rules ─► nft, in the node's namespaces
                                 ├─► names, dns_server
@@ -22,20 +22,20 @@ from apiserver.nodes.proxy.dns_server import PORT, DnsServer, publish_dns_server
 from apiserver.nodes.proxy.gateways import Gateways
 from apiserver.nodes.proxy.names import BY_SERVICE, ClusterNames
 from apiserver.nodes.proxy.node_ports import NodePortForwarder
-from apiserver.nodes.proxy.rules import NO_RULES, Rules, build_changes, build_frame, build_rules
+from apiserver.nodes.proxy.rules import NO_RULES, RuleSet, build_changes, build_frame, build_rules
 from apiserver.nodes.proxy.service_ports import SLICES, Endpoint, ServicePort, read_service, service_key_of
 from apiserver.nodes.runtimes.node_network import NODE_RANGE, NodeNamespace
 
 log = logging.getLogger(__name__)
 
 RETRY_S = 10.0
-"""Pause after rules could not be written, or a gateway not opened."""
+"""The backoff after rules could not be written or a gateway could not be opened."""
 BRIDGE_FILTER = "/proc/sys/net/bridge/bridge-nf-call-iptables"
 """1: the kernel filters packets on a bridge. The file exists if the module br_netfilter is loaded, which Docker does."""
 
 
 class ServiceNetwork(NamedTuple):
-    """The range for Services, and the address of the DNS server, at port 53."""
+    """The Service CIDR, and the address of the DNS server (port 53)."""
 
     addresses: str = ApiServerConfig().service_networks[0]
     dns_address: str = "10.96.0.10"
@@ -56,7 +56,7 @@ class ServiceProxy:
         clock: TimerClock | None = None,
         network: ServiceNetwork = ServiceNetwork(),
     ) -> None:
-        self.on_written: Callable[[Rules], None] = lambda rules: None
+        self.on_written: Callable[[RuleSet], None] = lambda rules: None
         self._client = client
         self._node = node
         self._clock: TimerClock = clock or LoopClock()
@@ -95,7 +95,7 @@ class ServiceProxy:
         self._wake(key_of(service))
 
     def _slice_changed(self, *versions: Object) -> None:
-        """versions: the old and the new one, which may belong to different Services."""
+        """Takes the old and the new version of an EndpointSlice, which may belong to different Services."""
         for endpoint_slice in versions:
             self._wake(service_key_of(endpoint_slice))
 
@@ -110,9 +110,9 @@ class ServiceProxy:
     # Rules ------------------------------------------------------------------------------------------------------------
 
     async def _keep_rules(self, own: list[ServicePort]) -> None:
-        """Writes the changes of the rules, all at once. own: ports that belong to no Service; they come first."""
+        """Applies rule changes in batches. `own` are ports that belong to no Service; they come first."""
         ports: dict[str, list[ServicePort]] = {}
-        written: Rules | None = None
+        written: RuleSet | None = None
         gateways = Gateways(self._node)
         try:
             while True:
@@ -131,7 +131,7 @@ class ServiceProxy:
         finally:
             gateways.close()
 
-    async def _write(self, old: Rules | None, new: Rules) -> Rules | None:
+    async def _write(self, old: RuleSet | None, new: RuleSet) -> RuleSet | None:
         """Returns the rules that are now in force; None if they could not be written."""
         commands = build_changes(old or NO_RULES, new)
         try:
@@ -145,7 +145,7 @@ class ServiceProxy:
                 self.on_written(new)
             return new
         except FileNotFoundError:
-            self._warn("Services have no addresses: the program `nft` is missing (package nftables).")
+            self._warn("Services have no addresses: the binary `nft` is missing (package nftables).")
         except subprocess.CalledProcessError as error:
             errors = error.stderr.decode(errors="replace").strip()
             self._warn(f"Services have no addresses: `nft` rejected their rules: {errors}")

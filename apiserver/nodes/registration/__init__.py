@@ -1,4 +1,4 @@
-"""Registers a Node, renews its Lease and writes its status: the same for the kubelets of real and of simulated nodes.
+"""Node registration, Lease renewal and status updates, shared by real and simulated nodes.
 
 Source of the intervals: the kubelet's defaults (nodeStatusReportFrequency, nodeLeaseDurationSeconds).
 """
@@ -12,7 +12,7 @@ from apiserver.client import Client, Object, ServerUnreachableError, TimerClock,
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports import keep_times
 from apiserver.objects.meta import format_micro_time
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -29,9 +29,10 @@ LAST_RETRY_S = 7.0
 class NodeRegistration:
     """The Node object and the Lease of one kubelet.
 
-    client  of the API server
-    clock   for delays, and the times in the objects
-    name    of the node
+    Args:
+        client: A client of the API server.
+        clock: Supplies delays and timestamps.
+        name: The name of the node.
     """
 
     __slots__ = ("_client", "_clock", "_lease", "_name", "_reported_s")
@@ -44,11 +45,15 @@ class NodeRegistration:
         self._reported_s = 0.0
 
     async def register(self, build: Callable[[], Awaitable[Object]], *, keeps_node: bool = False) -> Object:
-        """Creates the Node and its Lease, or updates them if they exist. Returns the Node.
+        """Creates or updates the Node and its Lease, and returns the Node. Waits for an API server that is still
+        starting.
 
-        Waits for an API server that is still starting. build: returns the Node with its status; called for each attempt.
-        keeps_node: a Node that exists keeps its labels, and its status if it is ready. Raises StatusError if the server rejects
-        the node for good (forbidden or invalid).
+        Args:
+            build: Returns the Node with its status. It is called for each attempt.
+            keeps_node: Leaves an existing Node its labels, and its status if it is ready.
+
+        Raises:
+            StatusError: The server rejects the node permanently (Forbidden or Invalid).
         """
         failures = 0
         while True:
@@ -60,7 +65,7 @@ class NodeRegistration:
                     raise
                 log.info("node %s: %s", self._name, error)
             failures += 1
-            await self._clock.sleep(back_off_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._clock.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
 
     async def renew(self, node: Object) -> None:
         """Renews the Lease, or creates it. It is deleted with the Node. After an error, the next call reads it again."""
@@ -70,7 +75,7 @@ class NodeRegistration:
         self._lease = lease
 
     def forget_lease(self) -> None:
-        """Has to be called when the lease was renewed otherwise."""
+        """Drops the cached Lease. It must be called when the Lease was renewed in another way."""
         self._lease = None
 
     @property
@@ -79,7 +84,7 @@ class NodeRegistration:
         return self._clock.monotonic_s() - self._reported_s >= REPORT_INTERVAL_S
 
     async def report(self, node: Object, status: Object) -> Object:
-        """Writes fields of the Node's status, and returns the Node. node: the present one; conditions keep its times."""
+        """Writes fields of the Node's status, and returns the Node. Conditions keep their timestamps from `node`."""
         keep_times(status, node.get("status") or {})
         if "addresses" in status:  # several may have one type, by which a strategic merge would tell them apart
             status = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}

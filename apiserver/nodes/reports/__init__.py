@@ -1,15 +1,15 @@
-"""Builds what a node reports about itself and its pods, for real nodes and simulated ones alike.
+"""Conditions, events and admission checks that real and simulated nodes share.
 
-pod_conditions   the conditions in the status of a pod, and whether they are up to date
-node_conditions  the conditions of a Node
-device_claims    whether a pod may use its claims for devices
-log_query        the options of a request for a log, and the errors of such requests
-admit            whether a node has room for a pod, or for a larger one
-restarts         what follows the end of a container, and after which delay
-resizing         the conditions and events of resizes
+pod_conditions   pod conditions, and whether they are up to date
+node_conditions  node conditions
+device_claims    checks that a pod may use its ResourceClaims
+log_query        the options and errors of log requests
+admit            kubelet admission of pods and resizes
+restarts         restart conditions and backoff
+resizing         the conditions and events of in-place resizes
 """
 
-from apiserver.nodes.reports.admit import Objection, ResizeObjection, find_objection, find_resize_objection
+from apiserver.nodes.reports.admit import Rejection, ResizeRejection, find_rejection, find_resize_rejection
 from apiserver.nodes.reports.device_claims import ClaimRejectedError, claim_statuses, read_claims
 from apiserver.nodes.reports.log_query import LogQuery, RejectedError, read_log_query, reject_waiting
 from apiserver.nodes.reports.node_conditions import KUBELET_VERSION, build_node_conditions, is_healthy

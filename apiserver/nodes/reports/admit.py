@@ -1,4 +1,4 @@
-"""Decides whether a node has room for a pod. The scheduler does not check pods whose spec already names a node.
+"""Kubelet admission: checks that a pod or a resize fits. Pods that set spec.nodeName bypass the scheduler.
 
 Source of the rules and texts: Kubernetes pkg/kubelet/lifecycle/predicate.go and pkg/kubelet/allocation.
 """
@@ -22,17 +22,19 @@ from apiserver.objects.placement import (
 )
 
 
-class Objection(NamedTuple):
+class Rejection(NamedTuple):
     """Why a pod cannot run on a node, such as "OutOfcpu"."""
 
     reason: str
     message: str
 
 
-class ResizeObjection(NamedTuple):
-    """Why a running pod does not get its new resources. reason: "Infeasible", or "Deferred" until other pods need less.
+class ResizeRejection(NamedTuple):
+    """Why a resize is not admitted.
 
-    cause: what is missing, such as "OutOfcpu".
+    Attributes:
+        reason: "Infeasible", or "Deferred" until other pods free resources.
+        cause: What is missing, such as "OutOfcpu".
     """
 
     reason: str
@@ -40,35 +42,35 @@ class ResizeObjection(NamedTuple):
     cause: str
 
 
-def find_objection(pod: Object, others: Iterable[Object], allocatable: Mapping[str, str]) -> Objection | None:
-    """Why the pod cannot run here, or None. others: the pods that run here. allocatable: the node's resources.
+def find_rejection(pod: Object, others: Iterable[Object], allocatable: Mapping[str, str]) -> Rejection | None:
+    """Returns why the pod does not fit beside the node's other pods, or None.
 
-    Extended resources that no device plugin of the node provides are not checked: the pod may have a claim for them.
+    Extended resources that no device plugin provides are not checked, because a ResourceClaim may back them.
     """
     others = list(others)
     if any(have_conflict(host_ports(pod["spec"]), host_ports(other["spec"])) for other in others):
-        return Objection(*PORTS_TAKEN)
-    room, used = count_resources(dict(allocatable)), {"pods": len(others)}
+        return Rejection(*PORTS_TAKEN)
+    available, used = count_resources(dict(allocatable)), {"pods": len(others)}
     for other in others:
         for resource, amount in pod_requests(other["spec"]).items():
             used[resource] = used.get(resource, 0) + amount
     for resource, wanted in {"pods": 1, **pod_requests(pod["spec"])}.items():
-        is_known = resource in room or is_native(resource)
-        if wanted and is_known and used.get(resource, 0) + wanted > room.get(resource, 0):
-            amounts = f"requested: {wanted}, used: {used.get(resource, 0)}, capacity: {room.get(resource, 0)}"
-            return Objection(f"OutOf{resource}", f"Node didn't have enough resource: {resource}, {amounts}")
+        is_known = resource in available or is_native(resource)
+        if wanted and is_known and used.get(resource, 0) + wanted > available.get(resource, 0):
+            amounts = f"requested: {wanted}, used: {used.get(resource, 0)}, capacity: {available.get(resource, 0)}"
+            return Rejection(f"OutOf{resource}", f"Node didn't have enough resource: {resource}, {amounts}")
     return None
 
 
-def find_resize_objection(
+def find_resize_rejection(
     pod: Object, others: Iterable[Object], allocatable: Mapping[str, str]
-) -> ResizeObjection | None:
-    """Why a running pod cannot get the resources of its spec at present, or None. others: with the resources that they have."""
-    room, wanted = count_resources(dict(allocatable)), pod_requests(pod["spec"])
+) -> ResizeRejection | None:
+    """Returns why the pod's resize does not fit now, or None. `others` must carry their allocated resources."""
+    available, wanted = count_resources(dict(allocatable)), pod_requests(pod["spec"])
     for resource in POD_RESOURCES:
-        if wanted.get(resource, 0) > room.get(resource, 0):
-            amounts = f"requested: {wanted[resource]}, capacity: {room.get(resource, 0)}"
+        if wanted.get(resource, 0) > available.get(resource, 0):
+            amounts = f"requested: {wanted[resource]}, capacity: {available.get(resource, 0)}"
             text = f"Node didn't have enough capacity: {resource}, {amounts}"
-            return ResizeObjection(INFEASIBLE, text, INFEASIBLE)
-    objection = find_objection(pod, others, allocatable)
-    return None if objection is None else ResizeObjection(DEFERRED, objection.message, objection.reason)
+            return ResizeRejection(INFEASIBLE, text, INFEASIBLE)
+    rejection = find_rejection(pod, others, allocatable)
+    return None if rejection is None else ResizeRejection(DEFERRED, rejection.message, rejection.reason)

@@ -1,4 +1,4 @@
-"""Whether a pod may use its claims for devices.
+"""Checks that a pod may use its ResourceClaims.
 
 Source of the rules and texts: Kubernetes pkg/kubelet/cm/dra/manager.go.
 """
@@ -12,7 +12,7 @@ from apiserver.objects.meta import Object
 from apiserver.objects.placement import (
     PodClaim,
     extended_resource_claim,
-    is_made_for,
+    is_owned_by_pod,
     is_reserved_for,
     pod_claims,
 )
@@ -23,7 +23,9 @@ class ClaimRejectedError(Exception):
 
 
 async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]]) -> AsyncIterator[tuple[str, Object]]:
-    """Each claim of a pod, with its name in the pod. get: (name, namespace) → the claim. Raises ClaimRejectedError."""
+    """Yields each ResourceClaim with its name in the pod. `get` takes a name and a namespace. Raises
+    ClaimRejectedError.
+    """
     extended = extended_resource_claim(pod)
     for wanted in [*pod_claims(pod), *([PodClaim("", extended, "")] if extended else [])]:
         claim = None
@@ -37,17 +39,14 @@ async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]])
 
 
 def _reject_claim(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
-    """The text of ClaimRejectedError; "" if the pod may use the claim.
-
-    claim: the ResourceClaim of the name in `wanted`; None if there is none.
-    """
+    """Returns the message for ClaimRejectedError, or "" if the pod may use the claim. `claim` is None if it is missing."""
     metadata, name = pod["metadata"], wanted.claim_name
     text = f"{metadata['namespace']}/{metadata['name']}"
     if not name:
         return f'pod "{text}": ResourceClaim not created yet'
     if claim is None:
         return f'fetch ResourceClaim {name}: resourceclaims.resource.k8s.io "{name}" not found'
-    if wanted.template_name and not is_made_for(claim, pod):
+    if wanted.template_name and not is_owned_by_pod(claim, pod):
         return f"ResourceClaim {metadata['namespace']}/{name} was not created for Pod {text} (Pod is not owner)"
     if not is_reserved_for(claim, pod):
         who = f"pod {metadata['name']} ({metadata['uid']})"
@@ -61,7 +60,7 @@ def claim_statuses(container: Object, find: Callable[[str, str], Iterable[Object
     """The entries of a container's allocatedResourcesStatus for its claims.
 
     find: (the claim's name in the pod, the request) → its devices, with resourceID and health. The request is "" for all, and has
-    no name of an alternative.
+    no subrequest name.
     """
     statuses = []
     for claim in (container.get("resources") or {}).get("claims") or ():

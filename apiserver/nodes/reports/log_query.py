@@ -1,4 +1,4 @@
-"""The options of a request for a container's log."""
+"""Parses the options of container log requests (PodLogOptions)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from apiserver.objects.meta import parse_time
 
 
 class RejectedError(Exception):
-    """status, text: the HTTP response, with a kubelet's text. status 0: the connection is closed without a response."""
+    """An HTTP error response of the kubelet API. With status 0, the connection is closed without a response."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -20,7 +20,9 @@ _PULL_FAILURES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "
 
 
 def reject_waiting(pod: str, container: str, reason: str) -> RejectedError:
-    """The error for the log of a container that has not started. reason: from its status; "" while it is being created."""
+    """Returns the error for the log of a waiting container. `reason` is from its status, or "" while it is being
+    created.
+    """
     why = _PULL_FAILURES.get(reason, reason or "ContainerCreating")
     return RejectedError(400, f'container "{container}" in pod "{pod}" is waiting to start: {why}')
 
@@ -28,10 +30,11 @@ def reject_waiting(pod: str, container: str, reason: str) -> RejectedError:
 class LogQuery(NamedTuple):
     """The fields of PodLogOptions.
 
-    since_s      only lines from this time on
-    tail         only the last lines, at most this many; -1: all
-    limit_bytes  -1: no limit
-    stream       only "stdout" or "stderr"; "": both
+    Attributes:
+        since_s: The time of the earliest line to return.
+        tail: The number of lines from the end, or -1 for all.
+        limit_bytes: The maximum size, or -1 for no limit.
+        stream: "stdout", "stderr", or "" for both.
     """
 
     follow: bool = False

@@ -27,7 +27,7 @@ def is_healthy(status: Object) -> bool:
 
 
 def build_node_conditions(now_s: float, problems: Sequence[str] = ()) -> list[Object]:
-    """problems: why the node cannot run pods; if there are any, the node is not ready."""
+    """Builds the conditions. Any `problems` make the node NotReady."""
     now = format_time(now_s)
     ready = ("Ready", "False", "KubeletNotReady", ", ".join(problems)) if problems else _READY
     return [

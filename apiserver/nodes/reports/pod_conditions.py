@@ -24,7 +24,7 @@ _OWN_FIELDS = (
 
 
 def go_list(names: Iterable[str]) -> str:
-    """A list of names: "[a b]"."""
+    """Formats names as Go prints a slice: "[a b]"."""
     return f"[{' '.join(names)}]"
 
 
@@ -109,9 +109,9 @@ def build_pod_conditions(
     unready: Sequence[str],
     others: Mapping[str, Readiness] = {},
 ) -> list[Object]:
-    """now: the current time, as text. uninitialized, unready: names of such containers, in the order of the spec.
+    """Builds the pod's conditions at the timestamp `now`.
 
-    others: further conditions, by type.
+    `uninitialized` and `unready` are container names in spec order. `others` are further conditions, by type.
     """
     is_over = phase in _TERMINAL
     initialized = Readiness("True", "PodCompleted" if phase == "Succeeded" else "")
@@ -166,15 +166,16 @@ def is_reported(status: Object, stored: Object) -> bool:
 
 
 def patch_of(status: Object, before: Object | None) -> Object:
-    """A strategic merge patch for the status. before: the earlier status; None: unknown, after a failed or a foreign write.
+    """Builds a strategic merge patch for the status. `before` is None if the stored status is unknown.
 
-    It also removes conditions that no longer apply, and fields that a condition no longer has, such as its reason.
+    It is unknown after a failed write or another client's write. The patch also removes conditions that no longer
+    apply, and fields that a condition no longer has, such as its reason.
     """
     wanted = status.get("conditions") or []
     if before is None:
         types = [*(each["type"] for each in wanted), *RESIZE_CONDITIONS]
         before = {"conditions": [{"type": type, "reason": "", "message": ""} for type in types]}
-        # A merge would keep foreign addresses beside ours.
+        # A merge would keep other clients' addresses beside ours.
         status = status | {name: [{"$patch": "replace"}, *status[name]] for name in _ADDRESS_LISTS if name in status}
     known = {each["type"]: each for each in before.get("conditions") or ()}
     conditions = [{**dict.fromkeys(known.pop(each["type"], ())), **each} for each in wanted]

@@ -1,7 +1,7 @@
-"""Follows the resizes of a running pod, for its conditions and events. Pure; shared by real and simulated nodes.
+"""The conditions and events of in-place pod resizes, shared by real and simulated nodes. No I/O.
 
     spec changed ─► ResizeStarted ─► PodResizeInProgress ─► ResizeCompleted
-              └───► PodResizePending: Infeasible, or Deferred until there is room
+              └───► PodResizePending: Infeasible, or Deferred until it fits
 
 Source of the rules and texts: Kubernetes pkg/kubelet/allocation and pkg/kubelet/status.
 """
@@ -11,17 +11,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
-from apiserver.nodes.reports.admit import ResizeObjection
+from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, Readiness
 from apiserver.objects.meta import Object, encode, format_quantity, parse_quantity, quantity_family
 from apiserver.objects.placement import (
     RESIZE_PENDING,
     add_usage,
     allocated_spec,
-    amounts_of,
     pod_amounts,
     pod_requests,
     qos_class,
+    resource_list_of,
 )
 
 
@@ -34,30 +34,31 @@ class ResizeEvent(NamedTuple):
 
 
 class Resizing:
-    """pod: its status tells what an earlier kubelet has reported.
+    """The resize state of one pod. It starts from what an earlier kubelet has reported in the pod's status.
 
-    objection  why the pod keeps its resources, although its spec has others
-    error      why the last attempt has failed
+    Attributes:
+        rejection: Why the resize is not admitted.
+        error: Why the last attempt failed.
     """
 
-    __slots__ = ("_is_in_progress", "_pending", "error", "objection")
+    __slots__ = ("_is_in_progress", "_pending", "error", "rejection")
 
     def __init__(self, pod: Object) -> None:
         known = {each["type"]: each for each in (pod.get("status") or {}).get("conditions") or ()}
         pending = known.get(RESIZE_PENDING)
-        self.objection: ResizeObjection | None = None
+        self.rejection: ResizeRejection | None = None
         self.error = ""
         self._pending = (pending.get("reason"), pending.get("message")) if pending else None
         self._is_in_progress = RESIZE_IN_PROGRESS in known
 
-    def follow(self, pod: Object, objection: ResizeObjection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
-        """Called when the pod or the room on its node has changed. is_done: whether its containers have their new resources."""
-        self.objection = objection
-        if objection is not None:
-            if self._pending != objection[:2]:
-                title = f"Pod resize {objection.cause}"
-                yield ResizeEvent("Warning", f"Resize{objection.reason}", _message(title, pod, objection.message))
-            self._pending = objection[:2]
+    def follow(self, pod: Object, rejection: ResizeRejection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
+        """Called when the pod or the node's free resources have changed. `is_done` tells whether the resize is applied."""
+        self.rejection = rejection
+        if rejection is not None:
+            if self._pending != rejection[:2]:
+                title = f"Pod resize {rejection.cause}"
+                yield ResizeEvent("Warning", f"Resize{rejection.reason}", _message(title, pod, rejection.message))
+            self._pending = rejection[:2]
             return
         self._pending = None
         if not is_done and not self._is_in_progress:
@@ -73,15 +74,15 @@ class Resizing:
         return ResizeEvent("Warning", "ResizeError", _message("Pod resize error", pod, error))
 
     def conditions(self) -> dict[str, Readiness]:
-        if self.objection is not None:
-            return {RESIZE_PENDING: Readiness("True", self.objection.reason, self.objection.message)}
+        if self.rejection is not None:
+            return {RESIZE_PENDING: Readiness("True", self.rejection.reason, self.rejection.message)}
         if self._is_in_progress:
             return {RESIZE_IN_PROGRESS: Readiness("True", "Error" if self.error else "", self.error)}
         return {}
 
 
 def needs_restart(container: Object, held: Object) -> bool:
-    """Whether a container's resizePolicy demands a restart for its new resources. held: those that it has."""
+    """Whether the container's resizePolicy requires a restart to get from the resources `held` to those of its spec."""
     new = container.get("resources") or {}
     return any(
         (new.get(field) or {}).get(policy["resourceName"]) != (held.get(field) or {}).get(policy["resourceName"])
@@ -95,7 +96,7 @@ def total_resources(spec: Object) -> Object:
     """The fields `resources` and `allocatedResources` of a pod's status: what the node has set aside for all its containers."""
     containers, overhead = spec["containers"], spec.get("overhead")
     if len(containers) == 1 and not (spec.get("resources") or spec.get("initContainers") or overhead):
-        held = {field: amounts_of(containers[0], field) for field in ("limits", "requests")}
+        held = {field: resource_list_of(containers[0], field) for field in ("limits", "requests")}
     else:
         held = {field: pod_amounts(spec, field) for field in ("limits", "requests")}
         held["requests"] = add_usage(held["requests"], overhead or {})
@@ -127,7 +128,7 @@ def reported_resources(pod: Object) -> Object:
 
 
 def resize_rank(pod: Object) -> tuple[bool, int, bool, str]:
-    """Sorts the pods that wait for room: first those that need less, then by priority, QoS class and waiting time."""
+    """The sort key for deferred resizes: shrinking pods first, then by priority, QoS class and waiting time."""
     status, spec = pod.get("status") or {}, pod["spec"]
     wanted, held = pod_requests(spec), pod_requests(allocated_spec(pod))
     grows = any(amount > held.get(name, 0) for name, amount in wanted.items())

@@ -1,4 +1,4 @@
-"""What a node reports while it restarts containers, and the backoff between restarts.
+"""Container restarts: the pod condition during a restart of all containers, and CrashLoopBackOff delays.
 
 Source: Kubernetes pkg/kubelet/status/generate.go.
 """

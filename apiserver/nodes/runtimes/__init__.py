@@ -1,12 +1,12 @@
 """Container runtimes, with which the kubelet runs pods.
 
-interface      the interface of every runtime, modelled on Kubernetes' container runtime interface (CRI)
-process/       runs pods as programs of this machine, without images and without root
-cri/           runs pods as containers, in any runtime that speaks CRI
-node_network/  the namespaces in which pods run
-inside/        the helper process that holds those namespaces
-machine        properties of this machine that containers share: its architecture and DNS settings
-requirements   finds out which programs are missing on this machine
+interface      the Runtime protocol, modelled on the Container Runtime Interface (CRI)
+process/       runs pods as host processes, rootless and without images
+cri/           runs pods as containers in any CRI runtime
+node_network/  the Linux namespaces and the network in which pods run
+sandbox/       the helper process that holds those namespaces, and the isolation of workloads
+machine        the host's CPU architecture and DNS settings
+requirements   finds the binaries that are missing on the host
 
 Modules are loaded on first use, because the helper process imports this package and needs none of them.
 """
@@ -28,14 +28,14 @@ if TYPE_CHECKING:
         Limits,
         Mount,
         PortMapping,
-        Profile,
         PullSecret,
+        ResourceUsage,
         Runtime,
         RuntimeFailure,
         Sandbox,
         SandboxConfig,
         Security,
-        Usage,
+        SecurityProfile,
         full_name,
         short_name,
     )
@@ -48,43 +48,5 @@ if TYPE_CHECKING:
         read_beneath,
         resolve_beneath,
     )
-
-__all__ = [
-    "Attached",
-    "Container",
-    "ContainerConfig",
-    "DeviceNode",
-    "DnsConfig",
-    "Image",
-    "Limits",
-    "Mount",
-    "PortMapping",
-    "Profile",
-    "PullSecret",
-    "Runtime",
-    "RuntimeFailure",
-    "Sandbox",
-    "SandboxConfig",
-    "Security",
-    "Usage",
-    "architecture",
-    "can_protect_files",
-    "full_name",
-    "make_dir",
-    "missing_packages",
-    "open_beneath",
-    "path_of",
-    "read_beneath",
-    "read_resolver",
-    "resolve_beneath",
-    "short_name",
-]
-
-if not TYPE_CHECKING:
-    __getattr__ = lazy_getattr(
-        __name__,
-        interface=__all__,
-        **{"sandbox.safe_open": ["make_dir", "open_beneath", "path_of", "read_beneath", "resolve_beneath"]},
-        machine=["architecture", "read_resolver"],
-        requirements=["can_protect_files", "missing_packages"],
-    )
+else:
+    __getattr__ = lazy_getattr(__name__)

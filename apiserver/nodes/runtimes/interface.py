@@ -1,4 +1,4 @@
-"""The interface of all container runtimes: a protocol with the methods of CRI, and its records.
+"""The Runtime protocol and its data types, modelled on the Container Runtime Interface (CRI).
 
 A sandbox is the environment that the containers of one pod share: address, hostname, log directory. The order of calls for a pod:
 
@@ -6,7 +6,7 @@ A sandbox is the environment that the containers of one pod share: address, host
                                                                     … stop_sandbox   ─► remove_sandbox
 
 The runtime chooses ids. Times are seconds since the epoch; 0.0 means that the event has not happened yet. Stopping and removing
-may be repeated, and do nothing for an id that no longer exists; every other call raises RuntimeFailure for it.
+are idempotent, and do nothing for an id that no longer exists; every other call raises RuntimeFailure for it.
 
 Source of the verbs and fields: Kubernetes' cri-api, runtime.v1.
 """
@@ -22,10 +22,12 @@ from apiserver.nodes.runtimes.sandbox.masked_paths import MASKED_PATHS, READ_ONL
 
 
 class RuntimeFailure(Exception):
-    """A call of the runtime failed.
+    """A call to the runtime failed.
 
-    reason: the reason that Kubernetes shows, such as "ErrImagePull", "CreateContainerError" or "RunContainerError"; "": the
-    kubelet chooses one for the failed call. message: for the pod's status and events.
+    Attributes:
+        reason: The reason that Kubernetes shows, such as "ErrImagePull" or "RunContainerError". With "", the kubelet
+            chooses one for the failed call.
+        message: The message for the pod's status and events.
     """
 
     def __init__(self, reason: str, message: str) -> None:
@@ -55,16 +57,19 @@ class PortMapping(NamedTuple):
 
 
 class SandboxConfig(NamedTuple):
-    """The environment that the containers of a pod share.
+    """The configuration of a pod sandbox.
 
-    log_dir           an absolute path; the runtime makes it
-    attempt              counts the sandboxes of the pod
-    host_network         the pod has the node's addresses, and keeps its hostname
-    host_pid, host_ipc   it sees the node's processes and shared memory
-    shares_processes     its containers see each other's processes
-    needs_own_users      root in the pod must not be root of the machine
-    is_privileged        one of its containers is
-    labels, annotations  list_sandboxes returns them, also after a restart
+    Attributes:
+        log_directory: An absolute path, which the runtime creates.
+        attempt: Counts the sandboxes of the pod.
+        host_network: The pod has the node's addresses and hostname.
+        host_pid: The pod shares the node's PID namespace.
+        host_ipc: The pod shares the node's IPC namespace.
+        shares_processes: Its containers share one PID namespace.
+        needs_own_users: Root in the pod must not be root on the host.
+        is_privileged: One of its containers is privileged.
+        labels: Returned by `list_sandboxes`, also after a restart.
+        annotations: Returned like the labels.
     """
 
     name: str
@@ -87,7 +92,7 @@ class SandboxConfig(NamedTuple):
 
 
 class Sandbox(NamedTuple):
-    """A sandbox that exists. ip: "" with host_network. is_ready: False after stop_sandbox, or if the sandbox has failed."""
+    """An existing sandbox. `ip` is "" with host_network. `is_ready` is False after stop_sandbox or a failure."""
 
     id: str
     name: str
@@ -105,10 +110,12 @@ class Sandbox(NamedTuple):
 
 
 class Mount(NamedTuple):
-    """A file or directory of the node in a container. The runtime creates missing parts of container_path.
+    """A host file or directory mounted in a container. The runtime creates missing directories of `container_path`.
 
-    propagation: "None", "HostToContainer" or "Bidirectional".
-    sub_path: a file or directory below host_path. Containers may replace what is there, so the runtime follows no links in it.
+    Attributes:
+        propagation: "None", "HostToContainer" or "Bidirectional".
+        sub_path: A file or directory under `host_path`. Containers may replace it, so the runtime follows no symlinks
+            in it.
     """
 
     host_path: str
@@ -119,7 +126,7 @@ class Mount(NamedTuple):
 
 
 class DeviceNode(NamedTuple):
-    """A device of the node in a container. permissions: some of "r", "w" and "m" (make other device nodes)."""
+    """A host device in a container. `permissions` consists of "r", "w" and "m" (mknod)."""
 
     host_path: str
     container_path: str
@@ -138,17 +145,18 @@ class Limits(NamedTuple):
     pod_memory_bytes: int = 0
 
 
-class Profile(NamedTuple):
-    """A profile of seccomp or AppArmor. name: of a "Localhost" profile: for seccomp the path of its file."""
+class SecurityProfile(NamedTuple):
+    """A seccomp or AppArmor profile. `name` identifies a "Localhost" profile; for seccomp, it is the file's path."""
 
     kind: Literal["RuntimeDefault", "Unconfined", "Localhost"]
     name: str = ""
 
 
 class Security(NamedTuple):
-    """The user and the rights of a container. user, group: None: those of the image.
+    """The security context of a container. If `user` or `group` is None, the image's applies.
 
-    apparmor: None: the runtime's default, if the machine has AppArmor. Privileged containers see and change all paths.
+    If `apparmor` is None, the runtime's default applies on hosts with AppArmor. Privileged containers have no masked or
+    read-only paths.
     """
 
     user: int | None = None
@@ -161,22 +169,25 @@ class Security(NamedTuple):
     dropped_capabilities: Sequence[str] = ()
     masked_paths: Sequence[str] = MASKED_PATHS
     read_only_paths: Sequence[str] = READ_ONLY_PATHS
-    seccomp: Profile = Profile("Unconfined")
-    apparmor: Profile | None = None
+    seccomp: SecurityProfile = SecurityProfile("Unconfined")
+    apparmor: SecurityProfile | None = None
 
 
 class ContainerConfig(NamedTuple):
     """The configuration of a new container.
 
-    image                an id from pull_image or find_image
-    log_path             relative to the log_dir of the sandbox
-    attempt              how often the container was restarted
-    command, args        replace the image's entrypoint and command; empty: those of the image
-    stdin_once           stdin ends when the first `attach` does, but not with a terminal
-    labels, annotations  as in SandboxConfig
-    target               the name of a running container of the pod whose processes this one can see (kubectl debug)
-    oom_score            if the machine runs out of memory, the kernel first kills programs with a high one. -1000 to 1000;
-                         other programs of the machine usually have 0
+    Attributes:
+        image: An ID from `pull_image` or `find_image`.
+        log_path: Relative to the sandbox's log directory.
+        attempt: The restart count.
+        command: Overrides the image's entrypoint, unless it is empty.
+        args: Overrides the image's command, unless it is empty.
+        stdin_once: Closes stdin when the first `attach` ends, except with a terminal.
+        labels: As in SandboxConfig.
+        annotations: As in SandboxConfig.
+        target: The name of a running container of the pod whose PID namespace this one joins (kubectl debug).
+        oom_score: The oom_score_adj, from -1000 to 1000. The kernel kills processes with high scores first. Other host
+            processes usually have 0.
     """
 
     name: str
@@ -201,7 +212,9 @@ class ContainerConfig(NamedTuple):
 
 
 class Container(NamedTuple):
-    """A container that exists. reason, message: why it has ended, such as "OOMKilled"; "" if the exit code says everything."""
+    """An existing container. `reason` and `message` explain its exit, such as "OOMKilled"; they are "" for a plain
+    exit.
+    """
 
     id: str
     sandbox_id: str
@@ -219,7 +232,7 @@ class Container(NamedTuple):
     annotations: Mapping[str, str] = MappingProxyType({})
 
 
-class Usage(NamedTuple):
+class ResourceUsage(NamedTuple):
     """The usage of a container. cpu_ns: CPU time since its start. memory_bytes: its working set."""
 
     cpu_ns: int
@@ -236,7 +249,7 @@ class Attached(Protocol):
     stderr: asyncio.StreamReader | None
 
     async def write(self, data: bytes) -> None:
-        """Writes to stdin, when there is room. Raises BrokenPipeError if nobody reads it any more."""
+        """Writes to stdin, and waits under backpressure. Raises BrokenPipeError if the reader has closed it."""
 
     def close_stdin(self) -> None:
         """Ends the input of the process."""
@@ -315,16 +328,22 @@ class Runtime(Protocol):
     async def list_sandboxes(self) -> list[Sandbox]: ...
 
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
-        """Makes an empty directory a file system in memory, as containers see it, until the directory is deleted. May be repeated.
+        """Mounts a tmpfs for containers on an empty directory, until the directory is deleted. It is idempotent.
 
-        options: as in tmpfs(5), such as "size=1048576,mode=777". sub_path: a directory in it, which is created if it does not exist.
-        Returns the sub_path for `Mount`. This process may see other contents there.
+        Args:
+            directory: The mount point.
+            options: As in tmpfs(5), such as "size=1048576,mode=777".
+            sub_path: A directory in the tmpfs, which is created if it is missing.
+
+        Returns:
+            The sub_path for `Mount`. This process may see different contents there.
         """
 
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
-        """Makes an empty directory show the files of an image, as containers see it, until the directory is deleted. May be repeated.
+        """Mounts an image's files for containers on an empty directory, until the directory is deleted. It is
+        idempotent.
 
-        image: an id from pull_image. Returns the sub_path for `Mount`, with its links resolved.
+        `image` is an ID from `pull_image`. Returns the sub_path for `Mount`, with its symlinks resolved.
         """
 
     async def remove_dir(self, path: str) -> None:
@@ -334,7 +353,7 @@ class Runtime(Protocol):
         """Returns the id of the new container."""
 
     async def start_container(self, container_id: str) -> None:
-        """Raises RuntimeFailure if the program cannot be started, for example because it does not exist."""
+        """Starts the container. Raises RuntimeFailure if that fails, for example because its binary does not exist."""
 
     async def resize_container(self, container_id: str, limits: Limits) -> None:
         """Changes the limits and requests of a running container."""
@@ -373,5 +392,5 @@ class Runtime(Protocol):
         reaches programs that only listen on 127.0.0.1.
         """
 
-    async def stats(self) -> dict[str, Usage]:
+    async def stats(self) -> dict[str, ResourceUsage]:
         """The usage of each running container, by its id."""

@@ -1,4 +1,4 @@
-"""Properties of this machine that containers share."""
+"""The host's CPU architecture and DNS settings, which containers share."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 
 
 def architecture() -> str:
-    """The processor architecture by Go's name, such as "amd64"."""
+    """Returns the CPU architecture as in GOARCH, such as "amd64"."""
     machine = platform.machine()
     return _ARCHITECTURES.get(machine, machine)
 

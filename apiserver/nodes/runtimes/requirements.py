@@ -1,4 +1,4 @@
-"""The programs that real nodes need from this machine, and the Debian packages that contain them."""
+"""The host binaries that real nodes need, and the Debian packages that contain them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from apiserver.nodes.runtimes.sandbox import kernel
 
 _PROCESS = {"util-linux": ("unshare",), "nftables": ("nft",)}
-PROGRAMS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
+BINARIES: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "process": _PROCESS,
     "cri": {
         **_PROCESS,
@@ -43,8 +43,8 @@ def missing_packages(runtime: str, path: str = "", plugin_dirs: Sequence[str] = 
     path = path or search_path()
     missing = [
         package
-        for package, programs in PROGRAMS[runtime].items()
-        if any(shutil.which(program, path=path) is None for program in programs)
+        for package, binaries in BINARIES[runtime].items()
+        if any(shutil.which(binary, path=path) is None for binary in binaries)
     ]
     if runtime == "cri":
         missing += [] if find_plugins(plugin_dirs) else ["containernetworking-plugins"]
@@ -81,14 +81,14 @@ def find_busybox(path: str = "") -> Path | None:
 
 def is_static(file: Path) -> bool:
     """Whether a file is a program that the kernel can start without a dynamic linker. Source of the layout: elf(5)."""
-    with file.open("rb") as program:
-        head = program.read(64)
+    with file.open("rb") as binary:
+        head = binary.read(64)
         if len(head) < 64 or head[:4] != b"\x7fELF":
             return False
         is_64_bit, order = head[4] == 2, "<" if head[5] == 1 else ">"
         (start,) = struct.unpack_from(order + ("Q" if is_64_bit else "I"), head, 32 if is_64_bit else 28)
         size, count = struct.unpack_from(order + "HH", head, 54 if is_64_bit else 42)
-        program.seek(start)
-        table = program.read(size * count)
+        binary.seek(start)
+        table = binary.read(size * count)
     kinds = [struct.unpack_from(order + "I", table, place)[0] for place in range(0, len(table), size)]
     return _PT_INTERP not in kinds

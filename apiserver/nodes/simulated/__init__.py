@@ -1,21 +1,24 @@
-"""Simulated nodes: they register, renew their leases and report the status of their pods, without running anything.
+"""Simulated nodes: they register, renew their leases and report pod status, but run no containers.
 
-fleet          all nodes; passes changes of pods on
-nodes          registration, leases and conditions of the nodes
-node_handle    makes a node fail, recover or drain; for tests
-draining       cordons a node and evicts its pods
-node_objects   builds Node objects
-devices        what the drivers of the nodes publish: presets (device_presets) or a user's objects; device_driver: publishes it
-device_handle  makes a device fail, recover or vanish; for tests
-pod_runs       knows which pods have something to do; pod_run: simulates one such pod, as a container runtime without containers
-pod_programs   what containers do, by their images (image_names) and commands (programs), annotations and rules
-pod_rules      lets tests and rule files decide what happens to pods
-pod_needs      checks that the objects exist which a pod needs, and prepares its devices
-pod_sizes      knows which nodes have room for pods that want other resources
-annotations    annotations that control the simulation of a pod
-pod_access     serves the logs of containers (container_logs), and commands in them
-answers        functions of tests that provide logs and run commands (commands)
-addresses      IP addresses of nodes and pods
+fleet             the entry point: all simulated nodes and their pods
+nodes             node registration, leases and conditions
+node_handle       fails, recovers or drains a node in tests
+draining          cordon and drain
+node_objects      builds Node objects
+devices           the DRA devices of nodes, from presets (device_presets) or manifests
+device_driver     publishes ResourceSlices
+device_status     writes device conditions to ResourceClaims
+device_handle     fails, recovers or removes a device in tests
+pod_runs          tracks the pods that have pending work
+pod_run           a fake container runtime for one pod
+behaviors         container behavior, from images (image_names), commands (command_outcomes), annotations and rules
+pod_rules         fault injection for pods, from tests and rule files
+pod_needs         checks the objects that a pod references, and prepares its devices
+pod_sizes         admission of in-place pod resizes
+annotations       annotations that control the simulation of a pod
+pod_access        the kubelet API: logs (container_logs), exec and resource usage
+callbacks         test callbacks that supply logs and handle exec (commands)
+addresses         IP address allocation for nodes and pods
 """
 
 from apiserver.nodes.simulated.device_driver import try_devices
@@ -23,5 +26,5 @@ from apiserver.nodes.simulated.device_handle import DeviceHandle
 from apiserver.nodes.simulated.devices import Devices, DeviceSource
 from apiserver.nodes.simulated.fleet import Fleet
 from apiserver.nodes.simulated.node_handle import NodeHandle
-from apiserver.nodes.simulated.nodes import Machine
+from apiserver.nodes.simulated.nodes import NodeSpec
 from apiserver.nodes.simulated.pod_rules import PodRule, PodSelection, add_rules

@@ -33,7 +33,7 @@ class PodAddresses:
 
     def __init__(self, cidr: str) -> None:
         network = ip_network(cidr)
-        # Without the addresses of the network, of its bridge (the first one) and for broadcasts.
+        # Skip the network address, the bridge's address (the first one) and the broadcast address.
         self._first = int(network.network_address) + 2
         self._count = max(network.num_addresses - 3, 0)
         self._next = 0
@@ -60,7 +60,7 @@ class PodAddresses:
         self._by_address[address] = uid
 
     def share(self, uid: str) -> None:
-        """Lets another pod take the address of a pod that has ended. It stays in the status of the ended pod."""
+        """Makes the address of a terminated pod available to other pods. It stays in that pod's status."""
         address = self._by_uid.get(uid, "")
         if self._by_address.get(address) == uid:
             del self._by_address[address]

@@ -20,7 +20,7 @@ TERMINATION_CODE = "nodes.kvcluster/terminate-exit-code"
 
 
 def annotation_of(pod: Object, name: str) -> str:
-    """The annotation's text, "" if there is none."""
+    """Returns the annotation's value, or "" if it is missing."""
     return str((pod["metadata"].get("annotations") or {}).get(name) or "")
 
 

@@ -1,6 +1,6 @@
-"""Runs commands in simulated containers by calling a function of a test (PodSelection.on_exec).
+"""Serves exec requests for simulated containers by calling a test callback (PodSelection.on_exec).
 
-The function gets and returns text. Bytes that are not UTF-8 become surrogates, as in Python's file names.
+The callback takes and returns strings. Bytes that are not UTF-8 become surrogates, as in Python's file names.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from aiohttp import web
 from apiserver.client import Object, key_of
 from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.runtimes import RuntimeFailure
-from apiserver.nodes.simulated.answers import ExecFunction, call_in_thread
+from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread
 from apiserver.nodes.simulated.container_logs import check_started
 from apiserver.nodes.streaming import serve_command
 
@@ -26,18 +26,18 @@ QUIET_S = 1.0
 
 
 async def run_command(
-    request: web.BaseRequest, pod: Object, container: str, answer: ExecFunction | None
+    request: web.BaseRequest, pod: Object, container: str, callback: ExecFunction | None
 ) -> web.StreamResponse:
-    """Serves an exec request. answer: the function; None if there is none for this container. Raises RejectedError."""
-    if answer is None:
-        text = "no command runs in a simulated pod, unless a function answers it: PodSelection.on_exec"
+    """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
+    if callback is None:
+        text = "no command runs in a simulated pod, unless a callback handles it: PodSelection.on_exec"
         raise RejectedError(400, text)
     if not _is_running(pod, container):
         raise RejectedError(500, f'container not found ("{container}")')
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"
 
-    async def start() -> AnsweredCommand:
-        return AnsweredCommand(answer, pod, container, command, has_stdin=has_stdin)
+    async def start() -> CallbackCommand:
+        return CallbackCommand(callback, pod, container, command, has_stdin=has_stdin)
 
     return await serve_command(request, start)
 
@@ -49,16 +49,16 @@ def _is_running(pod: Object, container: str) -> bool:
         return False
 
 
-class AnsweredCommand:
-    """A call of the function with the interface of a process. It reads all input first."""
+class CallbackCommand:
+    """Presents a callback as a process. It reads all of stdin before the call."""
 
     def __init__(
-        self, answer: ExecFunction, pod: Object, container: str, command: list[str], *, has_stdin: bool
+        self, callback: ExecFunction, pod: Object, container: str, command: list[str], *, has_stdin: bool
     ) -> None:
         self.stdout = asyncio.StreamReader()
         self._errors = asyncio.StreamReader()
         self.stderr: asyncio.StreamReader | None = self._errors
-        self._answer = answer
+        self._callback = callback
         self._pod = pod
         self._container = container
         self._command = command
@@ -77,7 +77,7 @@ class AnsweredCommand:
         self._changed.set()
 
     def resize(self, columns: int, rows: int) -> None:
-        """There is no terminal."""
+        """Does nothing, because there is no terminal."""
 
     async def wait(self) -> int:
         """Returns the exit code. Raises RuntimeFailure if the function raises, or returns something else."""
@@ -115,13 +115,13 @@ class AnsweredCommand:
         """Calls the function. Returns (exit code, stdout, stderr). Raises RuntimeFailure."""
         stdin = self._stdin.decode("utf-8", "surrogateescape")
         try:
-            answered = await call_in_thread(self._answer, deepcopy(self._pod), self._container, self._command, stdin)
-            match answered:
+            result = await call_in_thread(self._callback, deepcopy(self._pod), self._container, self._command, stdin)
+            match result:
                 case str():
-                    return 0, answered, ""
+                    return 0, result, ""
                 case (int(), str(), str()):
-                    return answered
-            raise TypeError(f"it has to return text, or (exit code, stdout, stderr), not {answered!r}")
+                    return result
+            raise TypeError(f"it has to return text, or (exit code, stdout, stderr), not {result!r}")
         except Exception as error:
-            log.exception("the function that answers commands in %s", key_of(self._pod))
-            raise RuntimeFailure("", f"the function that answers commands raised {error!r}") from error
+            log.exception("the on_exec callback failed for %s", key_of(self._pod))
+            raise RuntimeFailure("", f"the on_exec callback raised {error!r}") from error

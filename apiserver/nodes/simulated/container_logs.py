@@ -1,4 +1,4 @@
-r"""The logs of simulated containers: a first line, and the lines in annotations of the pod.
+r"""Logs of simulated containers: a start line, followed by the lines in the pod's annotations.
 
     nodes.kvcluster/logs: "one\ntwo"         for every container of the pod
     nodes.kvcluster/logs.NAME: "three"       for one container, after those
@@ -7,7 +7,7 @@ A test can append to an annotation while a client follows the log, and the clien
 start of the container, or the time at which the line was added.
 
 A log is built from the pod when it is first read, and updated from then on. At most MAX_LOGS logs of at most MAX_LINES lines
-are kept; a dropped log is built again when it is read. answers.py serves the logs that functions provide.
+are kept; a dropped log is built again when it is read. callbacks.py serves the logs that test callbacks supply.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MAX_LINES = 10_000
 MAX_LOGS = 1_000
 
 
-class Line(NamedTuple):
+class LogLine(NamedTuple):
     time_s: float
     text: str
 
@@ -39,8 +39,10 @@ class Line(NamedTuple):
 class Log:
     """The log of one container, across restarts.
 
-    annotated: the text of the annotations so far. run: when the container started, and its number of restarts.
-    total: the number of lines since the last start.
+    Attributes:
+        annotated: The annotation values that are already in the log.
+        run: The container's start time and restart count.
+        total: The number of lines since the last start.
     """
 
     __slots__ = ("changed", "ended", "lines", "previous", "annotated", "run", "total")
@@ -50,11 +52,11 @@ class Log:
         self.annotated = ""
         self.ended = False
         self.total = 0
-        self.lines: deque[Line] = deque(maxlen=MAX_LINES)
-        self.previous: deque[Line] | None = None
+        self.lines: deque[LogLine] = deque(maxlen=MAX_LINES)
+        self.previous: deque[LogLine] | None = None
         self.changed = asyncio.Event()
 
-    def append(self, line: Line) -> None:
+    def append(self, line: LogLine) -> None:
         self.lines.append(line)
         self.total += 1
 
@@ -71,7 +73,7 @@ class ContainerLogs:
         self._logs: OrderedDict[tuple[str, str], Log] = OrderedDict()
 
     def pod_changed(self, pod: Object) -> None:
-        """Updates those logs of the pod that have been read."""
+        """Updates the pod's cached logs."""
         uid = pod["metadata"]["uid"]
         for name in _container_names(pod):
             log = self._logs.get((uid, name))
@@ -87,7 +89,7 @@ class ContainerLogs:
                 log.wake()
 
     def open(self, pod: Object, container: str, query: LogQuery) -> AsyncIterator[bytes]:
-        """Returns the log in pieces. Raises RejectedError at once if it cannot be read."""
+        """Returns the log in chunks. Raises RejectedError at once if it cannot be read."""
         status = check_started(pod, container, previous=query.previous)
         waiting = (status.get("state") or {}).get("waiting")
         log = self._find(pod, container)
@@ -130,20 +132,20 @@ class ContainerLogs:
                 log.annotated = ""
                 log.total = 0
             elif ended is not None and ended is not terminated:
-                log.previous = deque([Line(parse_time(ended["startedAt"]), f"{container} started")])
+                log.previous = deque([LogLine(parse_time(ended["startedAt"]), f"{container} started")])
             log.run = run
-            log.append(Line(parse_time(started), f"{container} started"))
+            log.append(LogLine(parse_time(started), f"{container} started"))
         annotated = _annotated(pod, container)
         if annotated != log.annotated:
             fresh = annotated.removeprefix(log.annotated) if annotated.startswith(log.annotated) else annotated
             for text in fresh.removeprefix("\n").split("\n"):
-                log.append(Line(max(now_s, parse_time(started)), text))
+                log.append(LogLine(max(now_s, parse_time(started)), text))
             log.annotated = annotated
         log.ended = terminated is not None
         log.wake()
 
 
-async def read_log(log: Log, query: LogQuery, lines: deque[Line]) -> AsyncIterator[bytes]:
+async def read_log(log: Log, query: LogQuery, lines: deque[LogLine]) -> AsyncIterator[bytes]:
     """Yields the existing lines; with `follow`, also new ones until the container ends or limit_bytes are sent."""
     chosen = [line for line in lines if line.time_s >= query.since_s]
     if query.tail >= 0:

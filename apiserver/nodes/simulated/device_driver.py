@@ -1,7 +1,8 @@
-"""The drivers of simulated nodes: publish devices in ResourceSlices, as the drivers of real nodes do.
+"""Simulated DRA drivers, which publish the devices of simulated nodes in ResourceSlices.
 
-The slices of a driver and a node are a pool. When devices come or go, all slices of the pool get a new generation. When only a
-taint changes, the driver updates the slice of this device. One informer for all nodes shows when others delete a slice.
+The slices of one driver on one node form a pool. When devices are added or removed, all slices of the pool get a new
+generation. When only a taint changes, only the slice of that device is updated. One shared informer detects deleted
+slices.
 """
 
 from __future__ import annotations
@@ -17,19 +18,20 @@ from apiserver.nodes.simulated.devices import NodeDevices
 CLASSES = resource_name(f"{RESOURCE_V1}/deviceclasses")
 SLICES = resource_name(f"{RESOURCE_V1}/resourceslices")
 MAX_DEVICES = 64
-"""How many devices a ResourceSlice can have if one of them has a taint."""
+"""The maximum number of devices in a ResourceSlice if one of them has a taint."""
 KEPT = ("name", "labels", "annotations")
-"""Metadata of a DeviceClass that is created, also if it comes from another cluster."""
+"""The metadata fields that are copied from a DeviceClass, which may come from another cluster."""
 Pool = tuple[str, str]
 """The names of a driver and a pool."""
 
 
 class DeviceDriver:
-    """The drivers of all nodes.
+    """The DRA drivers of all simulated nodes.
 
-    client     writes the objects
-    informers  None: the server only checks the objects
-    on_loss    called with the name of a pool if somebody else has deleted one of its slices; `publish` creates it again
+    Args:
+        client: Writes the objects.
+        informers: Watches the slices. With None, all writes are dry runs.
+        on_loss: Called with a pool's name when another client has deleted one of its slices. `publish` recreates it.
     """
 
     def __init__(
@@ -44,13 +46,13 @@ class DeviceDriver:
         self._on_loss = on_loss
         self._published: dict[str, tuple[str, Pool]] = {}  # uid and pool of each slice, by its name
         self._stored: dict[Pool, dict[str, Object]] = {}  # slices by name; only what differs from them is written
-        self._earlier: dict[str, set[Pool]] = {}  # those that an earlier run has published, by node
+        self._earlier: dict[str, set[Pool]] = {}  # pools from an earlier run, by node
         self._is_read = False
-        self._classes: set[str] = set()  # names of those that are published
+        self._classes: set[str] = set()  # names of the published DeviceClasses
         self._beginning = asyncio.Lock()
 
     async def publish(self, devices: NodeDevices, node: str, uid: str) -> None:
-        """Creates and updates the objects. uid: of the Node. Raises StatusError if the server rejects one."""
+        """Creates and updates the objects for the Node with this `uid`. Raises StatusError if the server rejects one."""
         pools: dict[Pool, Objects] = {}
         for spec in devices.slices():
             pools.setdefault((spec["driver"], spec["pool"]["name"]), []).extend(_split(spec))
@@ -145,7 +147,7 @@ class DeviceDriver:
 
 
 async def try_devices(client: Client, devices: NodeDevices) -> None:
-    """Raises StatusError if the server would reject one of the objects."""
+    """Publishes the devices as a dry run. Raises StatusError if the server rejects an object."""
     await DeviceDriver(client).publish(devices, "node-0", "00000000-0000-0000-0000-000000000000")
 
 

@@ -1,12 +1,12 @@
-"""A handle with which a test lets a device of a simulated node fail, recover, become busy or vanish.
+"""Fault injection for the DRA devices of simulated nodes.
 
     gpu = fleet.node("node-0").device("gpu-3")
-    await gpu.fail()                               # its driver taints it: its pods are evicted, and new claims do not get it
+    await gpu.fail()                               # the driver taints it: its pods are evicted, and it is not allocated
     await gpu.fail("gpu.nvidia.com/xid=79:NoSchedule")
     await gpu.recover()
 
-A device that can be cut into parts fails with all of them. The driver also reports the state of the device in its claims
-(status.devices), and the kubelet does so in their pods (allocatedResourcesStatus).
+A partitionable device fails together with all its partitions. The driver also reports the device's state in its
+ResourceClaims (status.devices), and the kubelet reports it in their pods (allocatedResourcesStatus).
 """
 
 from __future__ import annotations
@@ -23,12 +23,13 @@ EFFECTS = ("NoExecute", "NoSchedule", "None")
 
 
 class DeviceHandle:
-    """A device, for tests.
+    """Fails, reserves, removes or recovers one device in a test. `NodeHandle.device` returns it.
 
-    node       that has the device
-    key        of the device
-    nodes      publishes changes, and reports them in claims
-    on_change  called with the node's name after the health of a device has changed
+    Args:
+        node: The node that has the device.
+        key: Identifies the device.
+        nodes: Publishes changes and reports them in ResourceClaims.
+        on_change: Called with the node's name after the device's health has changed.
     """
 
     def __init__(
@@ -48,27 +49,37 @@ class DeviceHandle:
         return f"<device {self.name} of {self._node.name}>"
 
     async def fail(self, taint: str = "") -> None:
-        """Lets the driver taint the device, and report that it is unhealthy.
+        """Makes the driver taint the device and report it as unhealthy.
 
-        taint: KEY=VALUE:EFFECT as for `kubectl taint`; by default DRIVER/unhealthy:NoExecute, which evicts the pods that use the
-        device. NVIDIA's driver only keeps new pods away: "gpu.nvidia.com/xid=79:NoSchedule". Raises ValueError.
+        Use it to test how workloads react to a hardware fault.
+
+        Args:
+            taint: `KEY=VALUE:EFFECT`, as for `kubectl taint`. The default, `DRIVER/unhealthy:NoExecute`, evicts the
+                pods that use the device. NVIDIA's driver only keeps new pods away: `gpu.nvidia.com/xid=79:NoSchedule`.
+
+        Raises:
+            ValueError: The taint is malformed.
+            StatusError: The API server rejects the taint.
         """
         added = _parse_taint(taint or f"{self.driver}/unhealthy:NoExecute")
         self._node.devices.taint(self._keys, added)
         await self._changed("Unhealthy", added["key"])
 
     async def busy(self) -> None:
-        """Keeps new claims away, as if something outside of the cluster used the device. Pods that have it keep it."""
+        """Prevents new allocations of the device, as if it were in use outside the cluster.
+
+        Pods that already have the device keep it.
+        """
         self._node.devices.taint(self._keys, _parse_taint(f"{self.driver}/busy:NoSchedule"))
         await self._publish()
 
     async def remove(self) -> None:
-        """Lets the device vanish from its pool. Pods that have it keep running."""
+        """Removes the device from its pool. Pods that already have it keep running."""
         self._node.devices.remove(self._keys)
         await self._changed("Unknown", "the device has vanished")
 
     async def recover(self) -> None:
-        """Ends what the other methods have done."""
+        """Undoes `fail`, `busy` and `remove`: the device is healthy and allocatable again."""
         self._node.devices.restore(self._keys)
         await self._changed("Healthy")
 
@@ -80,7 +91,9 @@ class DeviceHandle:
         self._on_change(self._node.name)
 
     async def _publish(self) -> None:
-        """If the server rejects the change, for example because of an invalid taint, the device recovers."""
+        """Publishes the change. If the server rejects it, for example because of an invalid taint, the device is
+        restored.
+        """
         try:
             await self._nodes.publish_devices(self._node)
         except StatusError:

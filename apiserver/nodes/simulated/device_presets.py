@@ -1,7 +1,8 @@
-"""Devices of well-known machines, as their drivers publish them, so that the selectors of real manifests match.
+"""Device presets: GPUs, TPUs and NICs as their DRA drivers publish them, so that real selectors match.
 
-Source of the names: NVIDIA's dra-driver-nvidia-gpu and gpu-feature-discovery, the example driver of Kubernetes, dra-driver-sriov,
-dra-driver-google-tpu. Each preset returns the same kinds of objects as a user's file, see devices.py.
+The names come from NVIDIA's dra-driver-nvidia-gpu and gpu-feature-discovery, Kubernetes' example driver,
+dra-driver-sriov and dra-driver-google-tpu. A preset returns the same kinds of objects as a user's manifest; see
+devices.py.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ NODES_PER_DOMAIN = 4
 """How many nodes an NVLink domain has. The label nvidia.com/gpu.clique names it."""
 GPUS = 8
 GPU_SLICES = 8
-"""The parts of a GPU's memory. Each partition takes some of them."""
+"""The number of memory slices of a GPU. Each MIG partition takes some of them."""
 GPU_DRIVER = "gpu.nvidia.com"
 GPUS_PER_SLICE = 3
 """19 devices for each GPU, and a ResourceSlice with counters has at most 64."""
 
 
-def _text(value: str) -> Object:
+def _string(value: str) -> Object:
     return {"string": value}
 
 
@@ -53,24 +54,24 @@ def _node(labels: dict[str, str], capacity: dict[str, str]) -> Object:
 
 
 class Partition(NamedTuple):
-    """A way to cut a GPU (MIG). number: of the profile. size: how many slices of the memory. starts: the possible first ones."""
+    """A MIG profile. `number` is its ID, `size` its number of memory slices, and `starts` the possible first slices."""
 
     profile: str
     number: int
-    processors: int
+    sm_count: int
     memory: str
     size: int
     starts: range
 
 
 class Gpu(NamedTuple):
-    """A model of NVIDIA. capability: the version of CUDA's compute capability."""
+    """An NVIDIA GPU model. `capability` is its CUDA compute capability."""
 
     product: str
     architecture: str
     capability: str
     memory_mib: int
-    processors: int
+    sm_count: int
     partitions: tuple[Partition, ...]
 
 
@@ -113,22 +114,22 @@ def _gpu_node(model: Gpu, index: int, **capacity: str) -> Object:
 
 def _gpu_attributes(model: Gpu, kind: str, number: int) -> Object:
     return {
-        "type": _text(kind),
-        "productName": _text(model.product),
-        "brand": _text("Nvidia"),
-        "architecture": _text(model.architecture),
+        "type": _string(kind),
+        "productName": _string(model.product),
+        "brand": _string("Nvidia"),
+        "architecture": _string(model.architecture),
         "cudaComputeCapability": _version(model.capability),
         "driverVersion": _version("580.95.5"),
         "cudaDriverVersion": _version("13.0.0"),
-        "resource.kubernetes.io/pcieRoot": _text(PCI_ROOTS[number * len(PCI_ROOTS) // GPUS]),
+        "resource.kubernetes.io/pcieRoot": _string(PCI_ROOTS[number * len(PCI_ROOTS) // GPUS]),
     }
 
 
 def _gpu(model: Gpu, node: str, number: int) -> Object:
     attributes = {
         **_gpu_attributes(model, "gpu", number),
-        "uuid": _text(f"GPU-{uuid5(NAMESPACE_DNS, f'{node}-{number}')}"),
-        "resource.kubernetes.io/pciBusID": _text(f"0000:{0x10 * (number + 1):02x}:00.0"),
+        "uuid": _string(f"GPU-{uuid5(NAMESPACE_DNS, f'{node}-{number}')}"),
+        "resource.kubernetes.io/pciBusID": _string(f"0000:{0x10 * (number + 1):02x}:00.0"),
     }
     capacity = {"memory": {"value": f"{model.memory_mib}Mi"}}
     return {"name": f"gpu-{number}", "attributes": attributes, "capacity": capacity}
@@ -161,17 +162,17 @@ def _partitionable_gpus(model: Gpu, node: str, index: int) -> Objects:
     return [_gpu_node(model, index), *_gpu_classes(), _slice(GPU_DRIVER, sharedCounters=counters), *slices]
 
 
-def _counters(memory: str, processors: int, slices: range) -> Object:
-    values = {"memory": memory, "multiprocessors": str(processors), **{f"memory-slice-{n}": "1" for n in slices}}
+def _counters(memory: str, sm_count: int, slices: range) -> Object:
+    values = {"memory": memory, "multiprocessors": str(sm_count), **{f"memory-slice-{n}": "1" for n in slices}}
     return {name: {"value": value} for name, value in values.items()}
 
 
 def _all_counters(model: Gpu) -> Object:
-    return _counters(f"{model.memory_mib}Mi", model.processors, range(GPU_SLICES))
+    return _counters(f"{model.memory_mib}Mi", model.sm_count, range(GPU_SLICES))
 
 
 def _with_partitions(model: Gpu, node: str, number: int) -> Objects:
-    """A GPU, and the partitions that it can be cut into."""
+    """Returns a GPU and its possible MIG partitions."""
 
     def consumed(counters: Object) -> Object:
         return {"consumesCounters": [{"counterSet": f"gpu-{number}-counter-set", "counters": counters}]}
@@ -181,13 +182,13 @@ def _with_partitions(model: Gpu, node: str, number: int) -> Objects:
     for part in model.partitions:
         attributes = {
             **_gpu_attributes(model, "mig", number),
-            "profile": _text(part.profile),
+            "profile": _string(part.profile),
             "parentUUID": whole["attributes"]["uuid"],
         }
-        capacity = {"memory": {"value": part.memory}, "multiprocessors": {"value": str(part.processors)}}
+        capacity = {"memory": {"value": part.memory}, "multiprocessors": {"value": str(part.sm_count)}}
         for start in part.starts:
             name = f"gpu-{number}-mig-{part.profile.replace('.', '')}-{part.number}-{start}"
-            used = consumed(_counters(part.memory, part.processors, range(start, start + part.size)))
+            used = consumed(_counters(part.memory, part.sm_count, range(start, start + part.size)))
             devices.append({"name": name, "attributes": attributes, "capacity": capacity, **used})
     return devices
 
@@ -201,8 +202,8 @@ def _example(node: str, index: int) -> Objects:
             "name": f"gpu-{number}",
             "attributes": {
                 "index": {"int": number},
-                "uuid": _text(f"gpu-{uuid5(NAMESPACE_DNS, f'{node}-{number}')}"),
-                "model": _text("LATEST-GPU-MODEL"),
+                "uuid": _string(f"gpu-{uuid5(NAMESPACE_DNS, f'{node}-{number}')}"),
+                "model": _string("LATEST-GPU-MODEL"),
                 "driverVersion": _version("1.0.0"),
             },
             "capacity": {"memory": {"value": "80Gi"}},
@@ -220,19 +221,19 @@ def _sriov(node: str, index: int) -> Objects:
         for function in range(8):
             address = f"{bus}:00.{function + 1}" if function < 7 else f"{bus}:01.0"
             attributes = {
-                "vendor": _text("15b3"),
-                "deviceID": _text("101e"),
-                "pfDeviceID": _text("1021"),
-                "pciAddress": _text(address),
-                "pfPciAddress": _text(f"{bus}:00.0"),
-                "PFName": _text(f"ens{card + 1}np0"),
-                "EswitchMode": _text("legacy"),
+                "vendor": _string("15b3"),
+                "deviceID": _string("101e"),
+                "pfDeviceID": _string("1021"),
+                "pciAddress": _string(address),
+                "pfPciAddress": _string(f"{bus}:00.0"),
+                "PFName": _string(f"ens{card + 1}np0"),
+                "EswitchMode": _string("legacy"),
                 "vfID": {"int": function},
-                "linkType": _text("ethernet"),
+                "linkType": _string("ethernet"),
                 "rdmaCapable": {"bool": True},
                 "dra.net/numaNode": {"int": card},
-                "resource.kubernetes.io/pciBusID": _text(address),
-                "resource.kubernetes.io/pcieRoot": _text(root),
+                "resource.kubernetes.io/pciBusID": _string(address),
+                "resource.kubernetes.io/pcieRoot": _string(root),
             }
             functions.append({"name": address.replace(":", "-").replace(".", "-"), "attributes": attributes})
     return [_device_class(driver, f"device.driver == '{driver}'"), _slice(driver, devices=functions)]
@@ -249,8 +250,8 @@ def _tpu(node: str, index: int) -> Objects:
             "name": str(number),
             "attributes": {
                 "index": {"int": number},
-                "uuid": _text(f"tpu-{uuid5(NAMESPACE_DNS, f'{node}-{number}')}"),
-                "tpuGen": _text("v6e"),
+                "uuid": _string(f"tpu-{uuid5(NAMESPACE_DNS, f'{node}-{number}')}"),
+                "tpuGen": _string("v6e"),
             },
         }
         for number in range(4)
@@ -272,4 +273,4 @@ PRESETS: dict[str, Callable[[str, int], Objects]] = {
     "sriov": _sriov,
     "tpu": _tpu,
 }
-"""The objects of a node by the preset's name. Arguments: the node's name and number."""
+"""By preset name, a function that takes a node's name and index and returns its objects."""

@@ -1,7 +1,7 @@
-"""What drivers write into the status of ResourceClaims: conditions of the allocated devices.
+"""Writes the conditions of allocated devices to the status of ResourceClaims, as DRA drivers do.
 
-A device with `bindingConditions` has to be prepared before the scheduler binds its pod. The driver does so when the device is
-allocated. If the device is unhealthy, it reports the `bindingFailureConditions`.
+A device with `bindingConditions` must be prepared before the scheduler binds its pod. The driver prepares it when it is
+allocated. If the device is unhealthy, the driver reports the `bindingFailureConditions`.
 """
 
 from __future__ import annotations
@@ -23,23 +23,25 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated.devices import Key
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement import claim_devices
-from kvcluster.process.tasks import Tasks, end_tasks
+from kvcluster.process.tasks import Tasks, cancel_tasks
 
 log = logging.getLogger(__name__)
 
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 KEY = ("driver", "pool", "device", "shareID")
 ATTEMPTS = 5
-"""How often a write is tried at once if others change the claim at the same time."""
+"""The number of immediate attempts of a write that conflicts."""
 RETRY_S = 1.0
 
 
 class DeviceStatus:
-    """Reports for the drivers of all nodes.
+    """Reports device conditions for the drivers of all nodes.
 
-    client, informers  for the claims
-    clock              for the times of the conditions
-    is_healthy         whether an allocated device can be prepared
+    Args:
+        client: Writes the ResourceClaims.
+        informers: Watches the ResourceClaims.
+        clock: Supplies the timestamps of conditions.
+        is_healthy: Tells whether an allocated device can be prepared.
     """
 
     def __init__(
@@ -69,7 +71,7 @@ class DeviceStatus:
     async def close(self) -> None:
         for timer in self._delayed.values():
             timer.cancel()
-        await end_tasks(self._tasks)
+        await cancel_tasks(self._tasks)
 
     def _prepare(self, claim: Object) -> None:
         for device in claim_devices(claim):
@@ -83,9 +85,9 @@ class DeviceStatus:
     async def _write(
         self, claim: Object, device: Object, conditions: Mapping[str, str], reason: str, message: str
     ) -> None:
-        """Writes conditions of one device. Does nothing if the claim is gone. device: as in the allocation.
+        """Writes the conditions of one device from the allocation result. Does nothing if the ResourceClaim is gone.
 
-        If the server is busy, it gets them later, unless newer ones are written before.
+        If the server is busy, the write is retried later, unless newer conditions are written first.
         """
         key = (claim["metadata"]["uid"], *(device.get(field, "") for field in KEY))
         if key in self._delayed:
@@ -104,13 +106,13 @@ class DeviceStatus:
                 if code != 409:
                     break
 
-        def repeat() -> None:
+        def retry() -> None:
             self._tasks.start(self._write(claim, device, conditions, reason, message))
 
-        self._delayed[key] = self._clock.call_later(RETRY_S, repeat)
+        self._delayed[key] = self._clock.call_later(RETRY_S, retry)
 
     async def _set(self, metadata: Object, device: Object, conditions: Objects) -> None:
-        """metadata: of the claim. conditions: replace those of the same types."""
+        """Replaces the conditions of the same types in the ResourceClaim with this `metadata`."""
         claim = await self._client.get(CLAIMS, metadata["name"], metadata["namespace"])
         entry, types = _entry_of(claim, device), {each["type"] for each in conditions}
         kept = [each for each in entry.get("conditions") or () if each["type"] not in types]

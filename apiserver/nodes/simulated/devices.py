@@ -1,4 +1,4 @@
-"""What the drivers of simulated nodes publish: devices that a user names or describes, and what a test has done to them.
+"""The DRA devices of simulated nodes: loaded from presets or manifests, with the faults that tests inject.
 
 A user names a preset (device_presets.py), or gives the objects in a file:
 
@@ -22,20 +22,20 @@ from apiserver.client import ManifestError, Model, Object, Objects, is_model, lo
 from apiserver.nodes.simulated.device_presets import PRESETS, RESOURCE_V1
 
 KINDS = {"DeviceClass": RESOURCE_V1, "ResourceSlice": RESOURCE_V1, "Node": "v1"}
-"""The possible kinds with their apiVersion."""
+"""The supported kinds, with their apiVersion."""
 SHARED = ("allNodes", "nodeSelector", "perDeviceNodeSelection")
-"""Fields of a ResourceSlice that is not for one node."""
+"""The fields that mark a ResourceSlice as not local to one node."""
 Devices = str | Path | Mapping[str, Any] | Model | Sequence[Any]
-"""The name of a preset, a file, YAML text, an object, or several of these."""
+"""A preset name, a file, a YAML string, an object, or a sequence of these."""
 HOSTNAME = "kubernetes.io/hostname"
-"""Each node keeps its own."""
+"""This label is never copied: each node keeps its own."""
 MAX_NAMED = 20
-"""How many devices an error message names."""
+"""The maximum number of devices that an error message lists."""
 _SIMULATED = re.compile(r"node-\d+")
 
 
 class DeviceSource:
-    """The devices that a user has named. Raises ManifestError for an unknown preset and for other kinds of objects."""
+    """The devices that a user has configured. Raises ManifestError for an unknown preset or an unsupported kind."""
 
     def __init__(self, devices: Devices = ()) -> None:
         self._presets = []
@@ -51,7 +51,7 @@ class DeviceSource:
         self._machines = [name for name in machines if name and not _SIMULATED.fullmatch(name)]
 
     def for_node(self, name: str, index: int) -> NodeDevices:
-        """index: the node's number. The first node that is asked for gets the devices that belong to no node."""
+        """Returns the devices of the node with this name and index. The first node also gets the shared devices."""
         self._first = self._first or name
         names = [None, name, *self._machines[index : index + 1]]
 
@@ -95,19 +95,19 @@ def _check(obj: Object) -> None:
 
 
 def _node_of(obj: Object) -> str | None:
-    """The name of the only node that gets what the object describes; None: every node gets it."""
+    """Returns the name of the only node that the object applies to, or None if it applies to all."""
     if obj["kind"] == "Node":
         return (obj.get("metadata") or {}).get("name")
     return obj["spec"].get("nodeName") if obj["kind"] == "ResourceSlice" else None
 
 
 def _is_shared(spec: Object) -> bool:
-    """spec: of a ResourceSlice."""
+    """Whether the ResourceSlice with this spec is not local to one node."""
     return any(spec.get(field) for field in SHARED)
 
 
 class Key(NamedTuple):
-    """A device."""
+    """Identifies a device."""
 
     driver: str
     pool: str
@@ -118,10 +118,12 @@ class Key(NamedTuple):
 
 
 class NodeDevices:
-    """What the drivers of one node publish. Changes replace fields and modify none, so `copy.copy` keeps the present state.
+    """The devices of one node. Updates replace fields and never mutate them, so `copy.copy` takes a snapshot.
 
-    labels, capacity  of the Node, in addition to its own
-    classes           DeviceClasses
+    Attributes:
+        labels: Additional labels of the Node.
+        capacity: Additional resources of the Node.
+        classes: The DeviceClasses.
     """
 
     def __init__(self, node: str, objects: Iterable[Object] = ()) -> None:
@@ -152,7 +154,7 @@ class NodeDevices:
         return any(device.get("bindingConditions") for spec in self._specs for device in spec.get("devices") or ())
 
     def slices(self) -> Objects:
-        """The specs of the ResourceSlices as they are now. Of the pool, they have only the name."""
+        """Returns the current specs of the ResourceSlices. Their `pool` has only a name."""
         return [self._present(each) for each in self._specs]
 
     def find(self, name: str, driver: str = "") -> Key:
@@ -168,7 +170,7 @@ class NodeDevices:
         return found[0]
 
     def with_parts(self, key: Key) -> frozenset[Key]:
-        """The device, and those that it can be cut into: it consumes a whole counter set, and they consume parts of it."""
+        """Returns the device and its partitions: it consumes a whole counter set, and they consume shares of that set."""
         counters = {each["name"]: each["counters"] for spec in self._specs for each in spec.get("sharedCounters") or ()}
         consumed = {
             _key(spec, device): {each["counterSet"]: each["counters"] for each in device.get("consumesCounters") or ()}
@@ -185,21 +187,21 @@ class NodeDevices:
         self._removed = self._removed | {*keys}
 
     def restore(self, keys: Collection[Key]) -> None:
-        """Ends what the other methods have done to the devices."""
+        """Undoes all taints, removals and health changes of the devices."""
         ended, names = {*keys}, {*map(str, keys)}
         self._taints = {key: taint for key, taint in self._taints.items() if key not in ended}
         self._removed = self._removed - ended
         self._health = {name: health for name, health in self._health.items() if name not in names}
 
     def set_health(self, keys: Iterable[Key], health: str, message: str) -> None:
-        """health: Healthy, Unhealthy or Unknown."""
+        """Sets the health of devices to Healthy, Unhealthy or Unknown."""
         self._health = self._health | {str(key): {"health": health, "message": message} for key in keys}
 
     def is_healthy(self, key: Key) -> bool:
         return str(key) not in self._health
 
     def with_health(self, containers: Objects) -> Objects:
-        """The containers with the present health of their devices. containers: entries of a pod's containerStatuses."""
+        """Returns a pod's containerStatuses with the current health of their devices."""
         if not any("allocatedResourcesStatus" in each for each in containers):
             return containers
         return [
@@ -213,7 +215,7 @@ class NodeDevices:
         ]
 
     def _measured(self, status: Object) -> Object:
-        """status: the devices of one claim."""
+        """Adds the current health to the status of one ResourceClaim's devices."""
         names = [device["resourceID"] for device in status["resources"]]
         devices = [{"resourceID": name, **self._health.get(name, {"health": "Healthy"})} for name in names]
         return {**status, "resources": devices}

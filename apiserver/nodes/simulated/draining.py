@@ -1,7 +1,7 @@
 """Cordons a node and evicts its pods, as `kubectl drain` does.
 
-Source of the rules: kubectl pkg/drain. A rejected eviction is repeated when a disruption budget of the namespace has changed, and
-after RETRY_S of real time, because a test cannot advance its clock while it waits here.
+A rejected eviction is retried when a PodDisruptionBudget in the namespace changes, and after RETRY_S of real time,
+because a test cannot advance its clock while it waits here. Upstream: kubectl's pkg/drain.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from apiserver.client import Client, Object, controller_of, is_finished, is_mirr
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.registration import NODES
 
-BUDGETS = "policy/v1/poddisruptionbudgets"
+PDBS = "policy/v1/poddisruptionbudgets"
 RETRY_S = 5
 
 
@@ -50,19 +50,19 @@ def _is_ignored(pod: Object) -> bool:
 
 
 async def _evict(client: Client, pod: Object, left: dict[str, str]) -> None:
-    """Returns when the pod is gone. left: pods that still exist, and why. The function updates it."""
+    """Returns when the pod is gone. Updates `left`, which maps the remaining pods to the reason."""
     name, namespace, uid = (pod["metadata"][field] for field in ("name", "namespace", "uid"))
     with ignoring("NotFound"):
         while True:
-            _, version = await client.list_all(BUDGETS, namespace)
+            _, version = await client.list_all(PDBS, namespace)
             try:
                 await client.evict(name, namespace)
                 break
             except StatusError as error:
-                if error.code != 429:  # the disruption budget does not allow it now
+                if error.code != 429:  # a PodDisruptionBudget forbids it now
                     raise
                 left[key_of(pod)] = error.message
-            await _next_change(client, BUDGETS, namespace, version)
+            await _next_change(client, PDBS, namespace, version)
         left[key_of(pod)] = "it is terminating"
         while pod["metadata"]["uid"] == uid:
             await _next_change(client, "pods", namespace, pod["metadata"]["resourceVersion"], f"metadata.name={name}")

@@ -1,9 +1,10 @@
-"""Simulates nodes: registers them, and changes the status of the pods that are bound to them.
+"""A fleet of simulated nodes: registers them and updates the status of the pods that are bound to them.
 
-There is one informer for all pods and one for nodes, and a pod is simulated only while it has something to do (pod_runs.py): the
-cost depends on the number of changes, not on the number of nodes. There are no containers.
+All nodes share one pod informer and one node informer, and a pod is simulated only while it has pending work
+(pod_runs.py). So the cost depends on the number of changes, not on the number of nodes. No containers run.
 
-The fleet is a client of any Kubernetes API server. Of the kubelet's API it implements logs, commands and usage (pod_access.py).
+The fleet is a client of any Kubernetes API server. Of the kubelet API, it implements logs, exec and resource usage
+(pod_access.py).
 """
 
 from __future__ import annotations
@@ -27,17 +28,17 @@ from apiserver.client import (
     resource_name,
 )
 from apiserver.errors import StatusError
-from apiserver.nodes.pods import Failure, Sources
+from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
-from apiserver.nodes.reports import RejectedError, find_objection
+from apiserver.nodes.reports import RejectedError, find_rejection
 from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
 from apiserver.nodes.simulated.node_handle import NodeHandle
-from apiserver.nodes.simulated.nodes import Machine, RenewLeases, SimulatedNodes, renew_none
+from apiserver.nodes.simulated.nodes import NodeSpec, RenewLeases, SimulatedNodes, renew_none
 from apiserver.nodes.simulated.pod_needs import PodNeeds
 from apiserver.nodes.simulated.pod_rules import PodRule, PodRules, PodSelection
-from apiserver.nodes.simulated.pod_run import Tools
+from apiserver.nodes.simulated.pod_run import RunContext
 from apiserver.nodes.simulated.pod_runs import PodRuns
 from apiserver.nodes.simulated.pod_sizes import PodSizes
 from apiserver.objects.placement import host_ports
@@ -47,23 +48,31 @@ log = logging.getLogger(__name__)
 
 PODS = resource_name("pods")
 MAX_REQUESTS = 64
-"""How many pods are changed at the same time."""
+"""The maximum number of concurrent requests for pods."""
 HEARTBEAT_WORKERS = 32
 _NODE_INDEX = "node"
 
 
 class Fleet:
-    """`run` registers the nodes node-FIRST, node-FIRST+1, … and simulates them until it is cancelled.
+    """Simulated nodes named node-FIRST, node-FIRST+1, and so on. `run` registers and simulates them.
 
-    count    number of nodes. Raises ValueError if there are not so many addresses
-    clock    for all delays
-    first    number of the first node
-    capacity resources of the nodes that differ from the usual ones, as quantities
-    seed     for random delays
-    devices  of every node; None: no devices
-    socket   of the kubelets, which the caller closes; None: a new one, closed when `run` ends
-    machines from `machines` of an earlier fleet, whose nodes are simulated instead; None: new nodes
-    renew_leases  how many nodes renew their leases together, if the API server is in this process
+    A cluster creates its own fleet. Create one yourself to add simulated nodes to another API server.
+
+    Args:
+        client: A client of the API server.
+        count: The number of nodes.
+        clock: The clock for all delays. The default is the event loop's clock.
+        first: The index of the first node.
+        capacity: Resource quantities that override the default capacity of each node.
+        seed: The seed for random delays.
+        devices: The devices of every node, or None for no devices.
+        socket: The socket of the kubelet API, which the caller closes. With None, the fleet opens one and closes it
+            when `run` ends.
+        machines: The result of `machines()` of an earlier fleet, to simulate its nodes instead of new ones.
+        renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
+
+    Raises:
+        ValueError: `count` is negative, or exceeds the available addresses.
     """
 
     def __init__(
@@ -77,7 +86,7 @@ class Fleet:
         seed: int = 0,
         devices: DeviceSource | None = None,
         socket: KubeletSocket | None = None,
-        machines: Sequence[Machine] | None = None,
+        machines: Sequence[NodeSpec] | None = None,
         renew_leases: RenewLeases = renew_none,
     ) -> None:
         if not 0 <= count <= MAX_NODES - first:
@@ -98,11 +107,11 @@ class Fleet:
         self._rules = PodRules(self._rule_changed, self._check_running)
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume)
         self._sources = Sources(client, self._clock)
-        tools = Tools(
+        context = RunContext(
             client, self._clock, self._recorder, PodNeeds(client, self._sources), asyncio.Semaphore(MAX_REQUESTS),
-            self._sizes.find_objection, self._find_objection,
+            self._sizes.find_rejection, self._find_rejection,
         )  # fmt: skip
-        self._runs = PodRuns(tools, Random(seed).random, self._rules.find_programs)
+        self._runs = PodRuns(context, Random(seed).random, self._rules.find_behaviors)
         self._pods.store.add_index(
             _NODE_INDEX, lambda pod: () if is_mirror(pod) else (pod["spec"].get("nodeName") or "",)
         )
@@ -114,10 +123,11 @@ class Fleet:
         self.is_over = False
 
     def _build_server(self) -> ConnectionServer:
-        from apiserver.nodes.simulated.pod_access import SimulatedPods  # here, because aiohttp takes 0.2 s to load
+        # imported here because aiohttp takes 0.2 s to load
+        from apiserver.nodes.simulated.pod_access import SimulatedPods
         from apiserver.nodes.streaming import KubeletServer
 
-        pods = SimulatedPods(self._pods.list, self._rules.find_answer, self._logs, self._clock.now_s)
+        pods = SimulatedPods(self._pods.list, self._rules.find_callback, self._logs, self._clock.now_s)
         return KubeletServer(pods, self._find_pod)
 
     async def run(self) -> None:
@@ -141,15 +151,33 @@ class Fleet:
             await (self._socket.close() if self._closes_socket else self._socket.disconnect())
 
     def node(self, name: str) -> NodeHandle:
-        """A handle to make the node fail, or to drain it. Raises ValueError for an unknown name."""
+        """Returns a handle to fail, recover or drain a node.
+
+        Args:
+            name: The name of the node, such as "node-0".
+
+        Raises:
+            ValueError: The fleet has no such node.
+        """
         node = self._nodes.get(name)
         return NodeHandle(node, self._nodes, self._client, self._clock, self._node_switched)
 
     def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> PodSelection:
-        """Selects existing and future pods, to say what happens to them: `pods("app=web").crash_loop()`. By default, all pods.
+        """Selects existing and future pods for fault injection: `pods("app=web").crash_loop()`.
 
-        selector: of labels. namespace, name: may contain the wildcard `*`. container: what happens applies only to this
-        container. Raises ValueError for an invalid selector.
+        Without arguments, it selects all pods.
+
+        Args:
+            selector: A label selector.
+            namespace: The namespace of the pods.
+            name: The name of the pods, which may contain the wildcard `*`.
+            container: Limits the rules to the container of this name.
+
+        Returns:
+            The selection. Each of its methods adds a rule.
+
+        Raises:
+            ValueError: The selector is invalid.
         """
         return PodSelection(self._rules, selector, namespace=namespace, name=name, container=container)
 
@@ -158,9 +186,17 @@ class Fleet:
     ) -> NodeHandle:
         """Registers another node while the fleet runs.
 
-        labels: of the node. capacity: resources that differ from other nodes, such as {"cpu": "2"}.
+        Args:
+            name: The name of the node.
+            labels: Additional labels of the node.
+            capacity: Resources that differ from those of the other nodes, such as `{"cpu": "2"}`.
 
-        Raises ValueError if there is a node of this name already, and RuntimeError if the fleet has ended.
+        Returns:
+            A handle for the new node.
+
+        Raises:
+            ValueError: A node of this name already exists.
+            RuntimeError: The fleet has stopped.
         """
         await self.registered.wait()
         self._check_running()
@@ -201,15 +237,15 @@ class Fleet:
     def _pods_on(self, node: str) -> list[Object]:
         return self._pods.store.by_index(_NODE_INDEX, node)
 
-    def _find_objection(self, pod: Object) -> Failure | None:
-        """Why the node rejects a pod: earlier ones use its port, or the room that no scheduler has kept for it."""
+    def _find_rejection(self, pod: Object) -> ActionFailure | None:
+        """Kubelet admission: rejects a pod whose host port is taken, or that bypassed the scheduler and does not fit."""
         if find_condition(pod, "PodScheduled") is not None and not host_ports(pod["spec"]):
             return None
         node = pod["spec"]["nodeName"]
         allocatable = self._nodes.allocatable_of(node)
         earlier = [other for other in self._pods_on(node) if _came_before(other, pod)]
-        objection = find_objection(pod, earlier, allocatable) if allocatable else None
-        return None if objection is None else Failure(*objection)
+        rejection = find_rejection(pod, earlier, allocatable) if allocatable else None
+        return None if rejection is None else ActionFailure(*rejection)
 
     def _check_running(self) -> None:
         if self.is_over:
@@ -241,7 +277,7 @@ class Fleet:
         self._runs.update(pod, node, old)
 
     def _resume(self, pod: Object) -> None:
-        """Resizes a pod that has waited for room on its node."""
+        """Resumes the deferred resize of a pod."""
         node = self._nodes.find(pod["spec"]["nodeName"])
         if node is not None:
             self._runs.restore(pod, node)

@@ -1,6 +1,6 @@
-"""Decides by its name whether an image can be pulled to a simulated node. Pure functions.
+"""Decides from an image's name whether a simulated pull succeeds. Pure functions.
 
-No registry is asked: an image exists unless its name says that it does not.
+No registry is contacted: an image exists unless its name says that it does not.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ _MISSING = re.compile(
     r"(?<![a-z0-9])(?:no-?such|non-?exist|not-?exist|does-?nt-?exist|does-?not-?exist|(?:invalid|not-?found)(?![a-z0-9]))"
     r"|:404$|(?:^|/)nginx:1\.161$"
 )
-"""nginx:1.161 is the mistyped image in Kubernetes' page about Deployments, in the example of a rollout that is stuck."""
+"""nginx:1.161 is the mistyped image of the stuck rollout in Kubernetes' documentation of Deployments."""
 
 
 def is_missing(image: str) -> bool:

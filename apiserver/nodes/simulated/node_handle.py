@@ -1,12 +1,13 @@
-"""A handle with which a test lets a simulated node fail, recover or drain.
+"""Fault injection for simulated nodes: fail, recover, cordon and drain.
 
     node = fleet.node("node-0")
-    node.fail()              # its kubelet stops responding: no lease, no status of pods, no logs
+    node.fail()              # its kubelet stops responding: no lease renewals, no pod status, no logs
     node.recover()
     await node.drain()       # as `kubectl drain` does
 
-The controllers react to a failure: after 50 s without a renewed lease, they set the node to Unknown and taint it. Its pods are
-evicted when their toleration of the taint ends (by default after 300 s), and stay Terminating until the node recovers.
+The controllers react to a failure: after 50 s without a lease renewal, they set the node to Unknown and taint it. Its
+pods are evicted when their toleration of the taint expires (by default after 300 s), and stay Terminating until the
+node recovers.
 """
 
 from __future__ import annotations
@@ -25,12 +26,14 @@ NOTICED_S = 60.0
 
 
 class NodeHandle:
-    """A simulated node, for tests.
+    """Controls one simulated node in a test. `Fleet.node` returns it.
 
-    node       one of `nodes`
-    client     for cordoning and draining
-    clock      for the time until the control plane notices a failure
-    on_switch  called with the node's name after it or one of its devices has failed or recovered
+    Args:
+        node: The node.
+        nodes: All nodes of the fleet.
+        client: Cordons and drains the node.
+        clock: Measures the time until the control plane notices a failure.
+        on_switch: Called with the node's name after the node or one of its devices has failed or recovered.
     """
 
     def __init__(
@@ -52,47 +55,72 @@ class NodeHandle:
         return f"<node {self.name}{', failed' if self._node.failed else ''}>"
 
     def fail(self) -> None:
-        """Stops the kubelet: it sends and answers nothing until `recover`."""
+        """Stops the node's kubelet, which sends no requests and no responses until `recover`.
+
+        Use it to test failover. After 50 s of cluster time, the node becomes Unknown and is tainted. By default, its
+        pods are evicted 300 s later.
+        """
         self._node.failed = True
-        # The timer shows others who wait for the cluster that changes will follow, before any component has noticed the failure.
+        # This timer tells callers who wait for a quiet cluster that changes will follow, before any component has
+        # noticed the failure.
         self._node.notice = self._clock.call_later(NOTICED_S, lambda: None)
         self._on_switch(self.name)
 
     def recover(self) -> None:
-        """Starts the kubelet again. It reports its status, and carries out the changes of its pods since the failure."""
+        """Restarts the node's kubelet, which reports its status and catches up on the changes to its pods."""
         self._node.failed = False
         self._nodes.queue.add(self.name)
         self._on_switch(self.name)
 
     async def devices(self, devices: Devices) -> None:
-        """Gives the node these devices instead of its present ones: a preset, a file, YAML text, objects, or several of these.
+        """Replaces the devices of the node.
 
-        Raises ManifestError, and StatusError if the server rejects an object.
+        Args:
+            devices: A preset name such as "h100", a file, a YAML string, objects, or a sequence of these.
+
+        Raises:
+            ManifestError: The preset is unknown, or the manifests are invalid.
+            StatusError: The API server rejects an object.
         """
         await self._nodes.replace_devices(self._node, DeviceSource(devices))
 
     def device(self, name: str, driver: str = "") -> DeviceHandle:
-        """A handle to make a device fail. driver: if several have a device of this name. Raises ValueError for an unknown one."""
+        """Returns a handle to fail, remove or recover one device of the node.
+
+        Args:
+            name: The device's name in its ResourceSlice, such as "gpu-3".
+            driver: The driver's name. Required only if several drivers have a device of this name.
+
+        Raises:
+            ValueError: The name is unknown or ambiguous.
+        """
         key = self._node.devices.find(name, driver)
         return DeviceHandle(self._node, key, self._nodes, self._on_switch)
 
     async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
-        """Cordons the node and evicts its pods; returns when they are gone.
+        """Cordons the node, evicts its pods, and returns when they are gone.
 
-        Like `kubectl drain --ignore-daemonsets --delete-emptydir-data`, it leaves pods of DaemonSets and respects disruption
-        budgets. force: also deletes pods that no controller replaces; without it, such pods cause a ValueError, and nothing is
-        evicted. timeout_s: in real time; then a TimeoutError names the pods that are left, and the reasons.
+        Like `kubectl drain --ignore-daemonsets --delete-emptydir-data`, it leaves DaemonSet pods alone and respects
+        PodDisruptionBudgets.
+
+        Args:
+            force: Also evicts pods that have no controller.
+            timeout_s: The time limit, in seconds of real time.
+
+        Raises:
+            ValueError: A pod has no controller and `force` is false. Nothing is evicted.
+            TimeoutError: Pods remain. The message lists them with the reasons.
         """
         await drain(self._client, self.name, force=force, timeout_s=timeout_s)
 
     async def cordon(self) -> None:
-        """Lets no new pods onto the node."""
+        """Marks the node as unschedulable, as `kubectl cordon` does."""
         await cordon(self._client, self.name, is_cordoned=True)
 
     async def uncordon(self) -> None:
-        """Lets new pods onto the node again."""
+        """Marks the node as schedulable again, as `kubectl uncordon` does."""
         await cordon(self._client, self.name, is_cordoned=False)
 
     async def remove(self) -> None:
-        """Deletes the Node object. The pods of the node are then deleted by the pod garbage collector."""
+        """Deletes the Node object. The pod garbage collector then deletes the node's pods."""
         await self._client.delete(NODES, self.name)

@@ -24,7 +24,7 @@ ZONES = ("zone-a", "zone-b", "zone-c")
 
 
 def build_node(name: str, index: int, labels: Mapping[str, str], pod_cidr: str) -> Object:
-    """The Node as it is registered, without its status. labels: in addition to the usual ones."""
+    """Builds the Node to register, without its status. `labels` are added to the default labels."""
     return {
         "apiVersion": "v1",
         "kind": "Node",
@@ -52,7 +52,7 @@ def build_addresses(name: str, address: str) -> list[Object]:
 
 
 def build_status(name: str, index: int, capacity: Mapping[str, str], address: str, now_s: float) -> Object:
-    """capacity: resources that differ from CAPACITY, or are not in it."""
+    """Builds the Node's status. `capacity` overrides and extends CAPACITY."""
     resources = {**CAPACITY, **capacity}
     handler = {"features": {"recursiveReadOnlyMounts": True, "userNamespaces": True}}
     # The ids are derived from the node's index, so that they are the same in each run.

@@ -1,13 +1,14 @@
-"""The nodes of a fleet: registers them, renews their leases and reports that they are ready.
+"""Registration, lease renewal and status heartbeats of simulated nodes.
 
-All nodes renew their leases every RENEW_INTERVAL_S, spread over the interval in groups, one every TOGETHER_S: a group needs one
-timer, and if the API server is in the same process, one call. The work queue has the numbers of groups that are due, and the
-names of nodes that have something to do themselves: to report their status, or to renew a lease that the call has left out.
+Every node renews its lease every RENEW_INTERVAL_S. Renewals are spread over the interval in groups, one every
+TOGETHER_S. A group needs one timer and, if the API server is in the same process, one call. The work queue holds the
+numbers of the groups that are due, and the names of nodes with work of their own: a status report, or a renewal that
+the batch left out.
 
-A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod garbage
-collector, as with a machine that was removed. If a Node of this name is created, the simulation continues. A node repairs its
-conditions and addresses, whoever has changed them. It accepts changes of its resources, which stand for other hardware. A failed
-node (node_handle.py) sends nothing.
+A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod
+garbage collector. If a Node of that name is created, the simulation resumes. A node restores its conditions and
+addresses if another client changes them. It accepts changes to its resources, which stand for different hardware. A
+failed node (node_handle.py) sends nothing.
 """
 
 from __future__ import annotations
@@ -41,25 +42,25 @@ from apiserver.protocols.kubelet_socket import socket_annotations
 log = logging.getLogger(__name__)
 
 REGISTRATIONS = 16
-"""How many nodes are registered at the same time."""
+"""The maximum number of concurrent registrations."""
 FIRST_RETRY_S = 0.2
 LAST_RETRY_S = 7.0
 TOGETHER_S = 1.0
 MAX_NAMED = 20
-"""How many nodes an error message names."""
+"""The maximum number of nodes that an error message lists."""
 
 RenewLeases = Callable[[str, Iterable[str]], Awaitable[set[str]]]
-"""(namespace, names of leases) → the names of those that it has renewed."""
+"""Renews leases in a batch: (namespace, lease names) → the names of the renewed leases."""
 
 
 async def renew_none(namespace: str, names: Iterable[str]) -> set[str]:
-    """Each node sends a request of its own."""
+    """Renews nothing, so that each node sends its own request."""
     return set()
 
 
 @dataclass(frozen=True)
-class Machine:
-    """What a node is, independently of the objects in the API server. The fields are those of SimulatedNode."""
+class NodeSpec:
+    """The configuration of a node, independent of its API objects. SimulatedNode describes the fields."""
 
     name: str
     index: int
@@ -69,21 +70,23 @@ class Machine:
 
 
 class SimulatedNode:
-    """The state of one node.
+    """The state of one simulated node.
 
-    name              of the Node object
-    index             determines the addresses of the node and its pods
-    registration      writes the Node and its Lease
-    labels, capacity  of this node only, in addition to those of all nodes
-    devices           what its drivers publish
-    published         uid of the Node object for which they have done so
-    address           IP address of the node
-    pods              the addresses of its pods
-    present           whether its Node object exists
-    uid               of this object
-    failed            whether its kubelet does not respond
-    group             number of the group with which it renews its lease next
-    notice            a timer that ends when the control plane has noticed the failure
+    Attributes:
+        name: The name of the Node object.
+        index: Determines the addresses of the node and its pods.
+        registration: Writes the Node and its Lease.
+        labels: Labels of this node, in addition to those of all nodes.
+        capacity: Resources of this node, in addition to those of all nodes.
+        devices: The devices that its drivers publish.
+        published: The UID of the Node object for which the devices are published.
+        address: The IP address of the node.
+        pods: The IP addresses of its pods.
+        present: Whether its Node object exists.
+        uid: The UID of that object.
+        failed: Whether its kubelet is down.
+        group: The group with which it renews its lease next.
+        notice: A timer that fires when the control plane has noticed the failure.
     """
 
     __slots__ = (
@@ -91,7 +94,7 @@ class SimulatedNode:
         "registration", "uid",
     )  # fmt: skip
 
-    def __init__(self, machine: Machine, registration: NodeRegistration) -> None:
+    def __init__(self, machine: NodeSpec, registration: NodeRegistration) -> None:
         self.name = machine.name
         self.index = machine.index
         self.devices = machine.devices
@@ -108,17 +111,19 @@ class SimulatedNode:
 
 
 class SimulatedNodes:
-    """All nodes of a fleet. The fleet calls `heartbeat` for each key of `queue`.
+    """All nodes of a fleet. The fleet calls `heartbeat` for each key in `queue`.
 
-    client     of the API server
-    clock      for delays, and the times in the objects
-    informers  of Nodes and claims
-    indexes    of the first nodes; 7 for node-7
-    capacity   resources of all nodes that differ from the usual ones
-    seed       for random delays
-    devices    of every node
-    renew      renews the leases of many nodes at once
-    socket     the path of the kubelets' socket, to be set before the nodes are registered
+    Set `socket` to the path of the kubelet API's socket before the nodes are registered.
+
+    Args:
+        client: A client of the API server.
+        clock: Supplies delays and timestamps.
+        informers: Watches Nodes and ResourceClaims.
+        indexes: The indexes of the initial nodes, such as 7 for node-7.
+        capacity: Overrides the default resources of all nodes.
+        seed: The seed for random delays.
+        devices: The devices of every node.
+        renew: Renews the leases of many nodes at once.
     """
 
     def __init__(
@@ -149,22 +154,22 @@ class SimulatedNodes:
 
     def _build_machine(
         self, name: str, index: int, labels: Mapping[str, str] = {}, capacity: Mapping[str, str] = {}
-    ) -> Machine:
-        return Machine(name, index, labels, capacity, self._devices.for_node(name, index))
+    ) -> NodeSpec:
+        return NodeSpec(name, index, labels, capacity, self._devices.for_node(name, index))
 
-    def _add(self, machine: Machine) -> SimulatedNode:
+    def _add(self, machine: NodeSpec) -> SimulatedNode:
         node = SimulatedNode(machine, NodeRegistration(self._client, self._clock, machine.name))
         self._nodes[node.name] = node
         return node
 
-    def machines(self) -> list[Machine]:
+    def machines(self) -> list[NodeSpec]:
         """The nodes with their present devices, for `replace` in another fleet."""
         return [
-            Machine(each.name, each.index, each.labels, each.capacity, copy(each.devices))
+            NodeSpec(each.name, each.index, each.labels, each.capacity, copy(each.devices))
             for each in self._nodes.values()
         ]
 
-    def replace(self, machines: Iterable[Machine]) -> None:
+    def replace(self, machines: Iterable[NodeSpec]) -> None:
         """Simulates these nodes instead, from the start."""
         self._nodes.clear()
         for each in machines:
@@ -195,7 +200,7 @@ class SimulatedNodes:
         return (stored.get("status") or {}).get("allocatable") or {}
 
     def close(self) -> None:
-        """Ends the work and all timers."""
+        """Closes the work queue and cancels all timers."""
         self.queue.close()
         for _, timer in self._groups.values():
             timer.cancel()
@@ -213,10 +218,10 @@ class SimulatedNodes:
 
     async def register(self) -> None:
         """Registers every node, a few at a time. Waits and raises as NodeRegistration.register does."""
-        room = asyncio.Semaphore(REGISTRATIONS)
+        limiter = asyncio.Semaphore(REGISTRATIONS)
 
         async def register(node: SimulatedNode) -> None:
-            async with room:
+            async with limiter:
                 await self._register(node)
 
         async with asyncio.TaskGroup() as group:
@@ -293,7 +298,7 @@ class SimulatedNodes:
         ]  # the others have renewed meanwhile
         try:
             renewed = await self._renew(LEASE_NAMESPACE, [node.name for node in due if self._is_quiet(node)])
-        except Exception as error:  # of the store; each node tries on its own, until it succeeds
+        except Exception as error:  # a store error; each node retries on its own
             log.info("the leases of %d nodes were not renewed together: %s", len(due), error)
             renewed = set()
         for node in due:
@@ -309,7 +314,7 @@ class SimulatedNodes:
         return is_ready and node.name not in self._overwritten and not node.registration.is_report_due
 
     def _is_healthy(self, device: Object) -> bool:
-        """device: as in the allocation of a claim."""
+        """Whether a device in the allocation result of a ResourceClaim is healthy."""
         key = Key(device["driver"], device["pool"], device["device"])
         return all(node.devices.is_healthy(key) for node in self._nodes_of(key.pool))
 
@@ -318,13 +323,13 @@ class SimulatedNodes:
         return [self._nodes[pool]] if pool in self._nodes else self._nodes.values()
 
     def _pool_changed(self, pool: str) -> None:
-        """Lets the drivers publish the pool again, because somebody has deleted a part of it."""
+        """Republishes a pool after another client has deleted one of its slices."""
         for node in self._nodes_of(pool):
             node.published = ""
             self.queue.add(node.name)
 
     async def publish_devices(self, node: SimulatedNode) -> None:
-        """Lets the drivers of the node publish its devices as they are now. Raises StatusError if the server rejects them."""
+        """Publishes the current devices of a node. Raises StatusError if the server rejects them."""
         if node.devices.must_be_prepared:
             self.device_status.prepare_claims()
         node.published = node.uid  # before the requests: a slice that is lost meanwhile resets it

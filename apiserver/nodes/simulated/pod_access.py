@@ -1,4 +1,4 @@
-"""Serves the logs and the usage of simulated pods, and commands in them (streaming.PodAccess)."""
+"""The kubelet API of simulated pods: logs, exec and resource usage (streaming.PodAccess)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from aiohttp import web
 from apiserver.client import Object
 from apiserver.nodes.reports import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
-from apiserver.nodes.simulated.answers import answered_log
+from apiserver.nodes.simulated.callbacks import callback_log
 from apiserver.nodes.simulated.commands import run_command
 from apiserver.nodes.simulated.container_logs import ContainerLogs, check_started
 from apiserver.nodes.streaming import send_text
@@ -20,38 +20,39 @@ from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 
 
 class SimulatedPods:
-    """The pods of a fleet, for requests to their kubelets.
+    """Serves kubelet API requests for the pods of a fleet.
 
-    list_pods    returns the pods of all nodes
-    find_answer  see PodRules.find_answer
-    logs         of containers whose logs are not provided by a function
-    now_s        returns the time in seconds since the epoch
+    Args:
+        list_pods: Returns the pods of all nodes.
+        find_callback: `PodRules.find_callback`.
+        logs: The logs of containers that have no callback.
+        now_s: Returns the time in seconds since the epoch.
     """
 
     def __init__(
         self,
         list_pods: Callable[[], Iterable[Object]],
-        find_answer: Callable[[str, Object, str], Callable[..., Any] | None],
+        find_callback: Callable[[str, Object, str], Callable[..., Any] | None],
         logs: ContainerLogs,
         now_s: Callable[[], float],
     ) -> None:
         self._list_pods = list_pods
-        self._find_answer = find_answer
+        self._find_callback = find_callback
         self._logs = logs
         self._now_s = now_s
 
     async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         query = read_log_query(request.query, self._now_s())
-        response = self._find_answer("on_logs", pod, container)
-        if response is None:
+        callback = self._find_callback("on_logs", pod, container)
+        if callback is None:
             async with aclosing(self._logs.open(pod, container, query)) as pieces:  # type: ignore[type-var]
                 return await send_text(request, pieces)
         check_started(pod, container, previous=query.previous)
-        async with answered_log(response, pod, container, query, self._now_s) as pieces:
+        async with callback_log(callback, pod, container, query, self._now_s) as pieces:
             return await send_text(request, pieces)
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        return await run_command(request, pod, container, self._find_answer("on_exec", pod, container))
+        return await run_command(request, pod, container, self._find_callback("on_exec", pod, container))
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         raise RejectedError(400, "simulated pods have no containers that could be attached to")
@@ -62,7 +63,7 @@ class SimulatedPods:
         ruled: dict[Callable[..., Any], tuple[int | None, int | None]] = {}
 
         def measure(pod: Object, container: Object) -> ContainerUsage:
-            usage, rule = _usage(pod, container), self._find_answer("use", pod, container["name"])
+            usage, rule = _usage(pod, container), self._find_callback("use", pod, container["name"])
             if rule is None:
                 return usage
             if rule not in ruled:

@@ -1,7 +1,7 @@
-"""Checks that the objects exist which a simulated pod needs: ConfigMaps, Secrets, claims, its account and its devices.
+"""Checks that the ConfigMaps, Secrets, PVCs, ServiceAccount and ResourceClaims of a simulated pod exist.
 
-The functions of the kubelet look for the objects (apiserver/nodes/pods), so the texts of errors are the same. If an object is
-missing, the pod is told when it appears.
+It uses the kubelet's own functions (apiserver/nodes/pods), so the error messages are the same. If an object is missing,
+the pod is notified when it appears.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from apiserver.client import Client, Object, Objects, resource_name
 from apiserver.errors import ServerUnreachableError, StatusError, not_found
 from apiserver.nodes.pods import (
     FILE_KINDS,
+    DownwardApiSource,
     Find,
-    PodFacts,
     Sources,
     VolumeError,
     build_environment,
@@ -31,19 +31,19 @@ from apiserver.objects.placement import claim_devices
 
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 OWN_TOKEN = "kube-api-access-"
-"""The beginning of the name of the volume that the API server adds to each pod. What it needs always exists."""
+"""The name prefix of the service account token volume that is added to every pod. Its sources always exist."""
 CLAIMED = ("persistentVolumeClaim", "ephemeral")
 
 
 class PodNeeds:
-    """client: for devices. sources: for all other objects."""
+    """Checks what pods reference. It reads ResourceClaims with `client` and all other objects from `sources`."""
 
     def __init__(self, client: Client, sources: Sources) -> None:
         self._client = client
         self._sources = sources
 
     def leave(self, uid: str) -> None:
-        """Forgets what the pod has missed."""
+        """Stops watching the objects that the pod was missing."""
         self._sources.leave(uid)
 
     # ------------------------------------------------------------------------------------------------ variables
@@ -124,8 +124,8 @@ class PodNeeds:
         return find
 
 
-def _facts(pod: Object) -> PodFacts:
-    return PodFacts(pod, "", "", {})
+def _facts(pod: Object) -> DownwardApiSource:
+    return DownwardApiSource(pod, "", "", {})
 
 
 def _without_file(variable: Object) -> Object:
@@ -141,7 +141,7 @@ def _is_checked(volume: Object) -> bool:
 
 
 def _describe(container: Object, devices: Mapping[str, Objects]) -> Objects:
-    """The entries of a container's allocatedResourcesStatus. devices: by the names of the claims in the pod."""
+    """Builds a container's allocatedResourcesStatus. `devices` is keyed by the names in spec.resourceClaims."""
 
     def find(claim: str, request: str) -> Objects:
         return [

@@ -1,4 +1,4 @@
-"""Rules with which a test decides what happens to pods.
+"""Fault injection for simulated pods: rules that make containers crash, hang, exit or produce output.
 
     web = fleet.pods("app=web")            # existing and future pods with these labels
     rule = web.crash_loop()
@@ -6,12 +6,13 @@
     with web.not_ready():
         ...
 
-If there are several rules for a pod, the newest applies. A rule changes only what a kubelet could change: the image of a running
-container is not pulled again, and a pod that has ended is not started again. The annotation nodes.kvcluster/simulate of a pod has
-the same effect as a rule. Without rules and annotations, the images and commands of the containers decide (pod_programs.py).
+If several rules match a pod, the newest applies. A rule changes only what a kubelet could change: the image of a
+running container is not pulled again, and a terminated pod is not restarted. The pod annotation
+nodes.kvcluster/simulate has the same effect as a rule. Without rules and annotations, images and commands determine the
+behavior (behaviors.py).
 
-`use` sets the CPU and memory that pods use. `on_logs` and `on_exec` answer requests with a function, which is called in a
-separate thread, so that it may block and use the cluster.
+`use` sets the CPU and memory usage of pods. `on_logs` and `on_exec` serve requests with a callback. It runs in a
+separate thread, so it may block and use the cluster.
 """
 
 from __future__ import annotations
@@ -23,20 +24,20 @@ from typing import Any, Self
 
 from apiserver.client import Object
 from apiserver.errors import StatusError
-from apiserver.nodes.simulated.answers import ExecFunction, LogFunction
-from apiserver.nodes.simulated.pod_programs import (
+from apiserver.nodes.simulated.behaviors import (
     HOLD,
     KEEP_RUNNING,
     NOT_READY,
-    Change,
-    Program,
-    Simulation,
+    Behavior,
+    Override,
+    ScopedOverride,
     crash,
     end_once,
     fail_pulls,
-    find_programs,
+    find_behaviors,
 )
-from apiserver.nodes.simulated.programs import End
+from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
+from apiserver.nodes.simulated.command_outcomes import Exit
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.process.user_files import read_file
 
@@ -48,7 +49,14 @@ SELECTION = ("selector", "namespace", "name", "container")
 
 
 class PodRule:
-    """A rule that applies until `end` is called or its `with` block ends. act: a Simulation, or a function for requests."""
+    """An active rule, returned by the methods of PodSelection. It applies until `end` or the end of its `with` block.
+
+    Attributes:
+        is_over: Whether the rule has ended.
+        title: The name of the method that added it.
+        pods: The pods that it applies to.
+        act: An Override, or a callback for requests.
+    """
 
     def __init__(self, title: str, pods: PodSelection, act: Any, forget: Callable[[PodRule], None]) -> None:
         self.is_over = False
@@ -58,7 +66,7 @@ class PodRule:
         self._forget = forget
 
     def end(self) -> None:
-        """Ends the rule: the pods behave normally again. Safe to call twice."""
+        """Ends the rule, so that the pods behave normally again. It is idempotent."""
         if not self.is_over:
             self.is_over = True
             self._forget(self)
@@ -74,9 +82,17 @@ class PodRule:
 
 
 class PodSelection:
-    """Selects pods by label selector, namespace and name, which may contain the wildcard `*`.
+    """Existing and future pods that match a selector. Each method adds a rule for them. `Fleet.pods` returns it.
 
-    container: rules apply only to this container of the pods. Raises ValueError for an invalid selector.
+    Args:
+        rules: The rules of the fleet.
+        selector: A label selector.
+        namespace: The namespace of the pods.
+        name: The name of the pods, which may contain the wildcard `*`.
+        container: Limits the rules to the container of this name.
+
+    Raises:
+        ValueError: The selector is invalid.
     """
 
     def __init__(
@@ -106,59 +122,140 @@ class PodSelection:
         )
 
     def hold(self) -> PodRule:
-        """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating."""
+        """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
+
+        Returns:
+            The rule. The pods start when it ends.
+        """
         return self._rules.add("hold", self, HOLD)
 
     def slow_start(self, seconds: float) -> PodRule:
-        """Delays the start of pods by this time."""
+        """Delays the start of the pods.
+
+        Args:
+            seconds: The delay, in seconds of cluster time.
+
+        Returns:
+            The rule, which applies until it is ended.
+
+        Raises:
+            ValueError: `seconds` is negative.
+        """
         if seconds < 0:
             raise ValueError(f"seconds {seconds}: it must not be negative")
-        return self._rules.add("slow_start", self, Simulation({"start_s": seconds}))
+        return self._rules.add("slow_start", self, Override({"start_s": seconds}))
 
     def image_pull_error(self, message: str = "") -> PodRule:
-        """Lets the pulls of images fail, for pods that have not started. message: the registry's error; default: not found."""
+        """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
+
+        Args:
+            message: The registry's error. By default, the image is not found.
+
+        Returns:
+            The rule, which applies until it is ended.
+        """
         return self._rules.add("image_pull_error", self, fail_pulls(message))
 
     def keep_running(self) -> PodRule:
-        """Keeps the containers running until the rule ends. Otherwise, those that are meant to end do so after a second."""
+        """Keeps the containers running. Use it to observe a Job in progress, whose pods otherwise complete after a
+        second.
+
+        Returns:
+            The rule, which applies until it is ended.
+        """
         return self._rules.add("keep_running", self, KEEP_RUNNING)
 
     def not_ready(self) -> PodRule:
-        """Lets the containers run without being ready."""
+        """Keeps the containers running, but not ready, as if their readiness probes failed.
+
+        Returns:
+            The rule, which applies until it is ended.
+        """
         return self._rules.add("not_ready", self, NOT_READY)
 
     def crash_loop(self, exit_code: int = 1) -> PodRule:
-        """Ends the containers after every start. By restartPolicy, they are started again with a growing delay."""
+        """Makes the containers exit after every start (CrashLoopBackOff).
+
+        They are restarted with exponential backoff if the restartPolicy allows it.
+
+        Args:
+            exit_code: The exit code of the containers, from 0 to 255.
+
+        Returns:
+            The rule, which applies until it is ended.
+
+        Raises:
+            ValueError: The exit code is out of range.
+        """
         return self._rules.add("crash_loop", self, crash(_checked(exit_code)))
 
     def out_of_memory(self) -> PodRule:
-        """Does the same as `crash_loop`, with the reason OOMKilled and exit code 137."""
+        """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
+
+        Returns:
+            The rule, which applies until it is ended.
+        """
         return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"))
 
     def fail(self, exit_code: int = 1) -> PodRule:
-        """Ends the containers of each pod once. With restartPolicy Never the pod fails, otherwise they are restarted."""
+        """Makes the containers of each pod fail once.
+
+        With restartPolicy Never, the pod fails. Otherwise the containers are restarted.
+
+        Args:
+            exit_code: The exit code of the containers, from 1 to 255.
+
+        Returns:
+            The rule, which applies until it is ended.
+
+        Raises:
+            ValueError: The exit code is out of range.
+        """
         if _checked(exit_code) == 0:
             raise ValueError("exit_code 0 is no failure; use finish()")
         return self._rules.add("fail", self, end_once(exit_code))
 
     def finish(self) -> PodRule:
-        """Ends the containers of each pod with exit code 0. With restartPolicy Always they are restarted."""
+        """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
+
+        Returns:
+            The rule, which applies until it is ended.
+        """
         return self._rules.add("finish", self, end_once(0))
 
     def handle_term(self, exit_code: int = 0, seconds: float = 0.0) -> PodRule:
-        """Lets the containers handle TERM: they end after this time, with this exit code. Otherwise they end at once, with 143.
+        """Makes the containers handle SIGTERM. Use it to test graceful shutdown.
 
-        After the grace period they are killed, with exit code 137.
+        Without this rule, they exit at once with code 143. After the grace period, they are killed with code 137.
+
+        Args:
+            exit_code: The exit code after SIGTERM, from 0 to 255.
+            seconds: The time from SIGTERM to the exit, in seconds of cluster time.
+
+        Returns:
+            The rule, which applies until it is ended.
+
+        Raises:
+            ValueError: The exit code is out of range, or `seconds` is negative.
         """
         if seconds < 0:
             raise ValueError(f"seconds {seconds}: it must not be negative")
-        return self._rules.add("handle_term", self, Simulation({"on_term": End(seconds, _checked(exit_code))}))
+        return self._rules.add("handle_term", self, Override({"on_term": Exit(seconds, _checked(exit_code))}))
 
     def use(self, *, cpu: str = "", memory: str = "", together: bool = False) -> PodRule:
-        """Sets the usage of each container, for `kubectl top` and autoscalers.
+        """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
 
-        cpu, memory: such as "250m" and "64Mi"; "": not changed. together: the usage of all containers in total, in equal parts,
-        as for servers that share their requests. Raises ValueError.
+        Args:
+            cpu: A quantity such as "250m". With "", the CPU usage is unchanged.
+            memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
+            together: Treats the values as totals and splits them evenly among the containers, as behind a load
+                balancer.
+
+        Returns:
+            The rule, which applies until it is ended.
+
+        Raises:
+            ValueError: A quantity is invalid.
         """
         cpu_nanos = milli_value(cpu) * 1_000_000 if cpu else None
         memory_bytes = int_value(memory) if memory else None
@@ -173,33 +270,56 @@ class PodSelection:
                 None if memory_bytes is None else memory_bytes // count,
             )
 
-        return self._rules.add_answer("use", self, measure)
+        return self._rules.add_callback("use", self, measure)
 
     def on_logs(self, function: LogFunction) -> PodRule:
-        """function(pod, container) returns the log: text, or lines. If it yields lines, `kubectl logs -f` shows each at once."""
-        return self._rules.add_answer("on_logs", self, function)
+        """Supplies the logs of the containers from a callback, which runs in a separate thread.
+
+        Args:
+            function: Called as `function(pod, container)`. It returns the log as a string or as lines. If it yields
+                lines, `kubectl logs -f` shows each one at once.
+
+        Returns:
+            The rule, which applies until it is ended.
+
+        Raises:
+            TypeError: `function` is not callable.
+        """
+        return self._rules.add_callback("on_logs", self, function)
 
     def on_exec(self, function: ExecFunction) -> PodRule:
-        """function(pod, container, command, stdin) answers `kubectl exec`: with text, or (exit code, stdout, stderr)."""
-        return self._rules.add_answer("on_exec", self, function)
+        """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread.
+
+        Args:
+            function: Called as `function(pod, container, command, stdin)`. It returns stdout as a string, or a tuple of
+                exit code, stdout and stderr.
+
+        Returns:
+            The rule, which applies until it is ended.
+
+        Raises:
+            TypeError: `function` is not callable.
+        """
+        return self._rules.add_callback("on_exec", self, function)
 
 
 class PodRules:
     """The rules of a fleet, the newest last.
 
-    on_change  called when a rule for programs is added or ends
-    check      called before a rule is added, and may raise
+    Args:
+        on_change: Called when a rule that overrides container behavior is added or ends.
+        check: Called before a rule is added. It may raise.
     """
 
     def __init__(self, on_change: Callable[[PodRule], None], check: Callable[[], None]) -> None:
         self._on_change = on_change
         self._check = check
         self._rules: list[PodRule] = []
-        self._answers: list[PodRule] = []
+        self._callbacks: list[PodRule] = []
 
-    def add(self, title: str, pods: PodSelection, simulation: Simulation) -> PodRule:
+    def add(self, title: str, pods: PodSelection, override: Override) -> PodRule:
         self._check()
-        rule = PodRule(title, pods, simulation, self._forget)
+        rule = PodRule(title, pods, override, self._forget)
         self._rules.append(rule)
         self._on_change(rule)
         return rule
@@ -208,26 +328,28 @@ class PodRules:
         self._rules.remove(rule)
         self._on_change(rule)
 
-    def add_answer(self, title: str, pods: PodSelection, function: Callable[..., Any]) -> PodRule:
-        """Adds a rule with a function. title: the name of the method of PodSelection. Raises TypeError if it is not callable."""
+    def add_callback(self, title: str, pods: PodSelection, function: Callable[..., Any]) -> PodRule:
+        """Adds a rule with a callback. `title` is the name of PodSelection's method. Raises TypeError if it is not
+        callable.
+        """
         if not callable(function):
             raise TypeError(f"{title} takes a function, not {function!r}")
         self._check()
-        rule = PodRule(title, pods, function, self._answers.remove)
-        self._answers.append(rule)
+        rule = PodRule(title, pods, function, self._callbacks.remove)
+        self._callbacks.append(rule)
         return rule
 
-    def find_answer(self, title: str, pod: Object, container: str) -> Callable[..., Any] | None:
-        """The function of the newest rule for this container; None if there is none. title: see `add_answer`."""
-        for rule in reversed(self._answers):
+    def find_callback(self, title: str, pod: Object, container: str) -> Callable[..., Any] | None:
+        """Returns the callback of the newest rule with this title for the container, or None."""
+        for rule in reversed(self._callbacks):
             if rule.title == title and rule.pods.container in ("", container) and rule.pods.covers(pod):
                 return rule.act
         return None
 
-    def find_programs(self, pod: Object, done: Container[object]) -> dict[str, Program]:
-        """What the containers of the pod do, by name. done: see pod_programs.find_programs."""
-        rules = [Change(rule, rule.act, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)]
-        return find_programs(pod, rules, done)
+    def find_behaviors(self, pod: Object, done: Container[object]) -> dict[str, Behavior]:
+        """Returns the behavior of each container by name. `done` is passed to `behaviors.find_behaviors`."""
+        rules = [ScopedOverride(rule, rule.act, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)]
+        return find_behaviors(pod, rules, done)
 
 
 def _checked(exit_code: int) -> int:
@@ -241,14 +363,14 @@ def _names(spec: Object) -> list[str]:
 
 
 def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:
-    """Adds the rules of a file, for users who do not write Python. They are named as the methods of PodSelection:
+    """Adds the rules in a YAML file. Rules have the names of PodSelection's methods:
 
         # Pods of the shop take five seconds to start. The first argument says for which pods a rule is.
         slow_start: {namespace: shop, seconds: 5}
         ---
         crash_loop: {selector: app=db, exit_code: 3}
 
-    select: Fleet.pods. Raises ValueError with the file, the rule and what is wrong.
+    `select` is `Fleet.pods`. Raises ValueError, which names the file, the rule and the problem.
     """
     try:
         documents = load_documents(read_file(file))
@@ -273,7 +395,7 @@ def _add(where: str, document: Any, select: Callable[..., PodSelection]) -> None
     pods = {field: arguments[field] for field in SELECTION if field in arguments}
     wrong = [field for field, value in pods.items() if not isinstance(value, str)]
     if wrong:
-        raise ValueError(f"{where}: {name}: {wrong[0]}: a text is required")
+        raise ValueError(f"{where}: {name}: {wrong[0]}: a string is required")
     others = {field: value for field, value in arguments.items() if field not in pods}
     try:
         getattr(select(**pods), name)(**others)

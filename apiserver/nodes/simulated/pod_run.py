@@ -1,11 +1,11 @@
-"""A container runtime without containers, for one simulated pod.
+"""A fake container runtime for one simulated pod.
 
-    pod, rules ─► Program of each container ─► end of a container ─┐
-                                                                   ├─► PodMachine ─► Actions ─► … ─► status
-    time ──────────────────────────────────────────────────────────┘
+    pod, rules ─► Behavior of each container ─► container exits ─┐
+                                                                 ├─► PodMachine ─► PodActions ─► … ─► status
+    time ────────────────────────────────────────────────────────┘
 
-The state machine of the kubelet (apiserver/nodes/pods) decides what happens. Its actions take no time, unless the programs of the
-containers say otherwise.
+The kubelet's state machine (apiserver/nodes/pods) makes the decisions. Its actions take no time, unless a container's
+Behavior says otherwise.
 """
 
 from __future__ import annotations
@@ -30,31 +30,31 @@ from apiserver.nodes.pods import (
     IMAGE,
     NOT_DONE,
     RESOURCES,
-    Action,
-    Failure,
-    Host,
+    ActionFailure,
+    HostInfo,
+    PodAction,
     PodMachine,
     StatusWriter,
     build_status,
     check_user,
     find_port,
 )
-from apiserver.nodes.reports import ResizeObjection, keep_times
+from apiserver.nodes.reports import ResizeRejection, keep_times
 from apiserver.nodes.runtimes import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
+from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, find_mistakes
+from apiserver.nodes.simulated.command_outcomes import Exit, find_end
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_needs import PodNeeds
-from apiserver.nodes.simulated.pod_programs import SUCCESS, Program, find_mistakes
-from apiserver.nodes.simulated.programs import End, find_end
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement import is_started_again
+from apiserver.objects.placement import should_restart
 
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 NOTICE_S = 0.1
-"""How long the end of a container is visible before it is started again."""
+"""How long a container's exit is visible before the container is restarted."""
 SHORT_S = 1.0
 LONG_S = 3600.0
 KILLED = 137
@@ -63,8 +63,8 @@ IMAGE_USER = "1000"
 UNHEALTHY = "Readiness probe failed: HTTP probe failed with statuscode: 503"
 
 
-class Tools(NamedTuple):
-    """What the simulations of all pods share."""
+class RunContext(NamedTuple):
+    """The dependencies that the simulations of all pods share."""
 
     client: Client
     clock: TimerClock
@@ -73,59 +73,60 @@ class Tools(NamedTuple):
     # Limits the number of requests at the same time.
     requests: asyncio.Semaphore
     # Returns why a pod cannot be resized now.
-    find_resize_objection: Callable[[Object], ResizeObjection | None]
+    find_resize_rejection: Callable[[Object], ResizeRejection | None]
     # Returns why the node rejects a pod.
-    find_objection: Callable[[Object], Failure | None]
+    find_rejection: Callable[[Object], ActionFailure | None]
 
 
 WHEN_SET = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
-"""The metadata of a pod that tell whether a change concerns its node."""
+"""The metadata fields that tell whether a pod update concerns its node."""
 
 
 class Due(NamedTuple):
-    """A time at which something happens. is_routine: whether nobody waits for it (TimerClock.routine)."""
+    """The time of a scheduled step. `is_routine` means that nothing waits for it (TimerClock.routine)."""
 
     at_s: float
     is_routine: bool = False
 
 
 class PodRun:
-    """The simulation of one pod. Its status in the API tells what it has done before.
+    """The simulation of one pod. It recovers earlier progress from the pod's status.
 
-    pod            as last seen
-    node           the pod's node
-    tools          shared by the simulations of all pods
-    find_programs  returns what the containers of the pod do, by name
-    done           gets (rule, container) when a rule has ended a container that it ends only once
-    on_written     called after the status was written
-    jitter_s       returns how long a container takes to stop
+    Args:
+        pod: The latest version of the pod.
+        node: The pod's node.
+        context: The dependencies that all pods share.
+        find_behaviors: Returns the behavior of each container by name.
+        done: Receives (rule, container) when a one-time rule has made a container exit.
+        on_written: Called after the status was written.
+        jitter_s: Returns how long a container takes to stop.
     """
 
     def __init__(
-        self, pod: Object, node: SimulatedNode, tools: Tools, find_programs: Callable[[Object], Mapping[str, Program]],
+        self, pod: Object, node: SimulatedNode, context: RunContext, find_behaviors: Callable[[Object], Mapping[str, Behavior]],
         done: set[object], on_written: Callable[[PodRun], None], jitter_s: Callable[[], float],
     ) -> None:  # fmt: skip
-        now_s = tools.clock.now_s()
+        now_s = context.clock.now_s()
         self.machine = PodMachine(pod, now_s)
         self._node = node
-        self._tools = tools
-        self._find_programs = find_programs
+        self._context = context
+        self._find_behaviors = find_behaviors
         self._done = done
-        self._programs = find_programs(pod)
+        self._behaviors = find_behaviors(pod)
         self._on_written = on_written
         self._jitter_s = jitter_s
         self._unready: set[str] = set()
         self._sandboxes: list[Sandbox] = []
         self._containers: dict[str, Container] = {}
-        self._stops: dict[str, tuple[float, int]] = {}  # when a container ends that was told to, and its exit code
-        self._hooks: list[tuple[float, Action, Failure | None]] = []
-        self._mount: Action | None = None  # waits until the pod may start
+        self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
+        self._hooks: list[tuple[float, PodAction, ActionFailure | None]] = []
+        self._mount: PodAction | None = None  # waits until the pod may start
         self._notices_s = 0.0
         self._devices: Mapping[str, Objects] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers: list[TimerHandle] = []
         self._is_closed = False
-        self._status = StatusWriter(tools.client, tools.clock, pod, tools.requests)
+        self._status = StatusWriter(context.client, context.clock, pod, context.requests)
         if self.machine.is_over:
             return
         if is_condition_true(pod, "PodReadyToStartContainers"):
@@ -135,11 +136,11 @@ class PodRun:
 
     def _begin(self, pod: Object) -> None:
         for mistake in find_mistakes(pod):
-            self._tools.recorder.event(pod, "Warning", "InvalidAnnotation", mistake)
-        objection = self._tools.find_objection(pod)
-        if objection is not None:
-            self.machine.reject(objection)
-        self.machine.has_volumes = not (self._start_s or self._tools.needs.has_volumes(pod))
+            self._context.recorder.event(pod, "Warning", "InvalidAnnotation", mistake)
+        rejection = self._context.find_rejection(pod)
+        if rejection is not None:
+            self.machine.reject(rejection)
+        self.machine.has_volumes = not (self._start_s or self._context.needs.has_volumes(pod))
 
     def _restore(self, pod: Object) -> None:
         """Finds the containers in the status that an earlier run has written."""
@@ -160,7 +161,7 @@ class PodRun:
             name: each["allocatedResourcesStatus"] for name, each in known.items() if "allocatedResourcesStatus" in each
         }
         self.machine.has_volumes = True
-        self._show(self._tools.clock.now_s())
+        self._show(self._context.clock.now_s())
 
     # ------------------------------------------------------------------------------------------------ for PodRuns
 
@@ -168,26 +169,26 @@ class PodRun:
         """Called when the pod or the rules have changed."""
         before = self.machine.pod["metadata"]
         metadata = pod["metadata"]
-        programs = self._find_programs(pod)
+        behaviors = self._find_behaviors(pod)
         is_same = all(before.get(field) == metadata.get(field) for field in WHEN_SET)
         self.machine.update(pod)
         self._status.observe(pod)
         has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates")
-        if is_same and programs == self._programs and not has_new_status:
+        if is_same and behaviors == self._behaviors and not has_new_status:
             return
-        if programs != self._programs:
-            self._programs = programs
+        if behaviors != self._behaviors:
+            self._behaviors = behaviors
             self.machine.retry()
-            self._show(self._tools.clock.now_s())
+            self._show(self._context.clock.now_s())
         self.settle()
 
     def settle(self) -> None:
-        """Carries out everything that is due, and writes the status. Continues when more is due."""
+        """Runs all steps that are due, writes the status, and sets timers for the next steps."""
         if self._is_closed:
             return
-        now_s, machine = self._tools.clock.now_s(), self.machine
+        now_s, machine = self._context.clock.now_s(), self.machine
         size = machine.size
-        size.objection = self._tools.find_resize_objection(machine.pod) if size.is_resized else None
+        size.rejection = self._context.find_resize_rejection(machine.pod) if size.is_resized else None
         while self._advance(now_s):
             pass
         for event in machine.events:
@@ -211,11 +212,11 @@ class PodRun:
         )
 
     def end(self) -> None:
-        """Ends the simulation. The pod stays as it is. Call `close` if requests are being sent."""
+        """Stops the simulation and leaves the pod as it is. Call `close` afterwards if requests are in flight."""
         self._is_closed = True
         for timer in self._timers:
             timer.cancel()
-        self._tools.needs.leave(self.machine.pod["metadata"]["uid"])
+        self._context.needs.leave(self.machine.pod["metadata"]["uid"])
 
     async def close(self, *, is_gone: bool) -> None:
         """Waits for the requests of a simulation that has ended, or cancels them.
@@ -238,14 +239,14 @@ class PodRun:
     @property
     def _start_s(self) -> float:
         """How long the pod waits before its containers are created; inf while a rule holds them."""
-        return max(each.start_s for each in self._programs.values())
+        return max(each.start_s for each in self._behaviors.values())
 
     def _advance(self, now_s: float) -> bool:
-        """Carries out the next step. Returns whether there was any."""
+        """Runs the next step. Returns whether there was one."""
         machine = self.machine
-        has_ended = self._end_programs(now_s)
+        has_ended = self._exit_containers(now_s)
         for name, life in machine.lives.items():
-            if not life.image and self._programs[name].pull_failure is None:
+            if not life.image and self._behaviors[name].pull_failure is None:
                 life.image = f"{RUNTIME}://{life.spec.get('image', '')}"
         hooks = [each for each in self._hooks if each[0] <= now_s]
         self._hooks = [each for each in self._hooks if each[0] > now_s]
@@ -266,7 +267,7 @@ class PodRun:
             timer.cancel()
         self._timers = []
         due = list(self._due(now_s))
-        for is_routine, clock in ((False, self._tools.clock), (True, self._tools.clock.routine)):
+        for is_routine, clock in ((False, self._context.clock), (True, self._context.clock.routine)):
             first_s = min((each.at_s for each in due if each.is_routine == is_routine), default=inf)
             if first_s < inf:
                 self._timers.append(clock.call_later(first_s - now_s, self.settle))
@@ -281,7 +282,7 @@ class PodRun:
             if container.state == "running":
                 at_s, exit_code, _ = self._end_of(container)
                 life = machine.lives[container.name]
-                is_again = is_started_again(life.spec, exit_code, life.restart_policy)
+                is_again = should_restart(life.spec, exit_code, life.restart_policy)
                 yield Due(at_s, is_routine=container.id not in self._stops and (is_again or at_s - now_s >= LONG_S))
         if now_s < self._notices_s:
             yield Due(self._notices_s)
@@ -294,14 +295,14 @@ class PodRun:
     # ------------------------------------------------------------------------------------------------ containers
 
     def _end_of(self, container: Container) -> tuple[float, int, str]:
-        """When a running container ends, its exit code, and the reason for its status."""
-        end = self._programs[container.name].end
+        """Returns the exit time, exit code and status reason of a running container."""
+        end = self._behaviors[container.name].end
         at_s = container.started_s + end.after_s
         stop_s, exit_code = self._stops.get(container.id, (inf, 0))
         return (at_s, end.exit_code, end.reason) if at_s <= stop_s else (stop_s, exit_code, "")
 
-    def _end_programs(self, now_s: float) -> bool:
-        """Ends the containers whose time has come. Returns whether there was any."""
+    def _exit_containers(self, now_s: float) -> bool:
+        """Marks the containers whose exit time has come as exited. Returns whether there were any."""
         running = [each for each in self._containers.values() if each.state == "running"]
         ended = [(each, *end[1:]) for each in running if (end := self._end_of(each))[0] <= now_s]
         message = annotation_of(self.machine.pod, TERMINATION_MESSAGE) if ended else ""
@@ -309,33 +310,33 @@ class PodRun:
             self._containers[container.id] = container._replace(
                 state="exited", finished_s=now_s, exit_code=exit_code, reason=reason, message=message
             )
-            once_for = self._programs[container.name].once_for
+            once_for = self._behaviors[container.name].once_for
             if once_for is not None and container.id not in self._stops:
                 self._done.add((once_for, container.name))
         if ended:
-            self._programs = self._find_programs(self.machine.pod)
+            self._behaviors = self._find_behaviors(self.machine.pod)
             self._show(now_s)
             if any(self.machine.lives[each.name].is_restarted for each, _, _ in ended):
                 self._notices_s = now_s + NOTICE_S
         return bool(ended)
 
     def _show(self, now_s: float) -> None:
-        """Shows the containers to the state machine, with the results of their probes."""
+        """Reports the containers and their probe results to the state machine."""
         self.machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
         for name, life in self.machine.lives.items():
             if life.is_running:
-                is_ready = self._programs[name].is_ready
+                is_ready = self._behaviors[name].is_ready
                 if is_ready and any(_find_unknown_port(life.spec, each.kind) for each in life.probes):
                     continue  # the state machine finds out
-                life.answer_probes(is_ready=is_ready)
+                life.set_probe_results(is_ready=is_ready)
                 if not is_ready and name not in self._unready:
                     self._record("Warning", "Unhealthy", UNHEALTHY, name)
                 (self._unready.discard if is_ready else self._unready.add)(name)
 
     # ------------------------------------------------------------------------------------------------ actions
 
-    def _carry_out(self, action: Action, now_s: float) -> None:
-        result: Failure | None = None
+    def _carry_out(self, action: PodAction, now_s: float) -> None:
+        result: ActionFailure | None = None
         match action.verb:
             case "mount":
                 self._mount = action
@@ -349,10 +350,10 @@ class PodRun:
                 try:
                     check_user(self.machine.pod, spec, IMAGE_USER)
                 except RuntimeFailure as error:
-                    self.machine.finish(action, now_s, Failure(error.reason, error.message))
+                    self.machine.finish(action, now_s, ActionFailure(error.reason, error.message))
                     return
-                if self._tools.needs.has_variables(spec):
-                    self._spawn(action, self._tools.needs.check_variables(self.machine.pod, spec, self.retry))
+                if self._context.needs.has_variables(spec):
+                    self._spawn(action, self._context.needs.check_variables(self.machine.pod, spec, self.retry))
                     return
                 self._start(action, now_s)
             case "probe":
@@ -380,9 +381,9 @@ class PodRun:
         self.machine.retry()
         self.settle()
 
-    def _prepare(self, mount: Action, now_s: float) -> None:
+    def _prepare(self, mount: PodAction, now_s: float) -> None:
         """Makes volumes and devices available, if the pod has some."""
-        machine, needs = self.machine, self._tools.needs
+        machine, needs = self.machine, self._context.needs
         if machine.is_deleted or not needs.has_volumes(machine.pod):
             machine.finish(mount, now_s)
             return
@@ -392,20 +393,23 @@ class PodRun:
 
         self._spawn(mount, check())
 
-    def _run_sandbox(self, action: Action, now_s: float) -> Failure | None:
+    def _run_sandbox(self, action: PodAction, now_s: float) -> ActionFailure | None:
         metadata = self.machine.pod["metadata"]
         uid, is_on_host = metadata["uid"], self.machine.pod["spec"].get("hostNetwork")
         try:
             address = self._node.address if is_on_host else self._node.pods.allocate(uid)
         except AddressesExhaustedError as error:
-            return Failure("", str(error))
+            return ActionFailure("", str(error))
         sandbox = Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, now_s, action.attempt)
         self._sandboxes = [sandbox]
         return None
 
-    def _pull(self, action: Action) -> Failure:
-        """Images whose pulls do not fail are on the node already."""
-        failure, image = self._programs[action.name].pull_failure, self.machine.lives[action.name].spec.get("image", "")
+    def _pull(self, action: PodAction) -> ActionFailure:
+        """Fails a pull. All other images count as present on the node and are never pulled."""
+        failure, image = (
+            self._behaviors[action.name].pull_failure,
+            self.machine.lives[action.name].spec.get("image", ""),
+        )
         assert failure is not None
         message = failure.message or not_found(image)
         if failure.reason:
@@ -413,9 +417,9 @@ class PodRun:
         else:
             self._record("Normal", "Pulling", f'Pulling image "{image}"', action.name)
             self._record("Warning", "Failed", f'Failed to pull image "{image}": {message}', action.name)
-        return Failure(failure.reason, message)
+        return ActionFailure(failure.reason, message)
 
-    def _start(self, action: Action, now_s: float) -> None:
+    def _start(self, action: PodAction, now_s: float) -> None:
         life, uid = self.machine.lives[action.name], self.machine.pod["metadata"]["uid"]
         id = f"{uid}/{action.name}/{action.attempt}" if action.attempt else f"{uid}/{action.name}"
         granted, image = self.machine.size.granted(life), life.spec.get("image", "")
@@ -425,38 +429,38 @@ class PodRun:
             annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if has_others else {IMAGE: image},
         )  # fmt: skip
 
-    def _stop(self, action: Action, now_s: float) -> None:
-        end = self._programs[action.name].on_term
+    def _stop(self, action: PodAction, now_s: float) -> None:
+        end = self._behaviors[action.name].on_term
         after_s = end.after_s or self._jitter_s()
         self._stops[action.id] = (
             (now_s + after_s, end.exit_code) if after_s < action.time_s else (now_s + action.time_s, KILLED)
         )
 
-    def _run_hook(self, action: Action, now_s: float) -> None:
+    def _run_hook(self, action: PodAction, now_s: float) -> None:
         """Hooks that sleep take their time, and commands that are known to fail fail. All others succeed at once."""
         handler = self.machine.lives[action.name].spec["lifecycle"][action.detail]
         end = find_end("", (handler.get("exec") or {}).get("command") or ("true",)) or SUCCESS
         if "sleep" in handler:
-            end = End(float(handler["sleep"].get("seconds") or 0))
+            end = Exit(float(handler["sleep"].get("seconds") or 0))
         limit_s = action.time_s or inf
         has_failed = end.exit_code != 0 or end.after_s > limit_s
-        self._hooks.append((now_s + min(end.after_s, limit_s), action, Failure("", "") if has_failed else None))
+        self._hooks.append((now_s + min(end.after_s, limit_s), action, ActionFailure("", "") if has_failed else None))
 
-    def _spawn(self, action: Action, work: Coroutine[object, object, None]) -> None:
-        """Carries out an action that sends requests."""
+    def _spawn(self, action: PodAction, work: Coroutine[object, object, None]) -> None:
+        """Runs an action that sends requests in a task."""
 
         async def run() -> None:
-            failure: Failure | None = None
+            failure: ActionFailure | None = None
             try:
                 await work
             except RuntimeFailure as error:
-                failure = Failure(error.reason, error.message)
+                failure = ActionFailure(error.reason, error.message)
             except (StatusError, ServerUnreachableError) as error:
-                failure = Failure("", str(error))
+                failure = ActionFailure("", str(error))
             self._tasks.discard(task)
             if action.verb == "remove_pod":
                 return
-            now_s = self._tools.clock.now_s()
+            now_s = self._context.clock.now_s()
             if action.verb == "start" and failure is None:
                 self._start(action, now_s)
                 self._show(now_s)
@@ -472,7 +476,7 @@ class PodRun:
         written = self._status.status
         if self.machine.has_final_status:
             return written
-        status = build_status(self.machine, Host(self._node.address, RUNTIME), self._tools.clock.now_s())
+        status = build_status(self.machine, HostInfo(self._node.address, RUNTIME), self._context.clock.now_s())
         if self._devices and "containerStatuses" in status:
             found = [
                 {**each, "allocatedResourcesStatus": self._devices[each["name"]]}
@@ -486,10 +490,10 @@ class PodRun:
 
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
         path = self.machine.path_of(container) if container else ""
-        self._tools.recorder.event(self.machine.pod, type, reason, message, field_path=path)
+        self._context.recorder.event(self.machine.pod, type, reason, message, field_path=path)
 
 
-def _find_unknown_port(container: Object, kind: str) -> Failure | None:
+def _find_unknown_port(container: Object, kind: str) -> ActionFailure | None:
     """Why a probe of this kind cannot be run: the container has no port of this name. All other probes succeed."""
     probe = container.get(f"{kind}Probe") or {}
     try:
@@ -497,5 +501,5 @@ def _find_unknown_port(container: Object, kind: str) -> Failure | None:
             if place is not None:
                 find_port(container, place)
     except ValueError as error:
-        return Failure(NOT_DONE, str(error))
+        return ActionFailure(NOT_DONE, str(error))
     return None

@@ -1,4 +1,4 @@
-"""Decides which pods of a fleet need a simulation: those that have something to do. Others cost nothing."""
+"""Tracks the pods of a fleet that have pending work. Pods in a steady state are not simulated and cost nothing."""
 
 from __future__ import annotations
 
@@ -9,34 +9,35 @@ from math import inf
 
 from apiserver.client import Object, TimerHandle, is_deleting, is_finished, key_of
 from apiserver.nodes.reports import is_overwritten, is_stale
+from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
-from apiserver.nodes.simulated.pod_programs import Program
-from apiserver.nodes.simulated.pod_run import STATUS_FIELDS, PodRun, Tools
+from apiserver.nodes.simulated.pod_run import STATUS_FIELDS, PodRun, RunContext
 from kvcluster.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 
-FindPrograms = Callable[[Object, Container[object]], Mapping[str, Program]]
-"""(pod, done) → the programs of its containers by name, see find_programs."""
+FindBehaviors = Callable[[Object, Container[object]], Mapping[str, Behavior]]
+"""(pod, done) → the behavior of each container by name; see `find_behaviors`."""
 
 
 JITTER_S, MAX_JITTER_S = 0.001, 0.1
-"""How long a pod takes to start, and a container to stop: a random time, up to JITTER_S for each pod that is busy. So thousands
-of pods do not write their status together, and a test with one pod does not wait."""
+"""A pod starts, and a container stops, after a random delay of up to JITTER_S for each busy pod. So thousands of pods
+do not write their status at once, and a test with one pod does not wait.
+"""
 REJECT_AFTER_S = 1.0
-"""How long a pod that its node rejects waits for its end: a controller may replace it at once, for ever."""
+"""The delay before a rejected pod fails. It prevents a hot loop with a controller that replaces the pod at once."""
 
 
 class PodRuns:
-    """The simulations of all pods that have something to do. tools: shared by them. random: returns a number in [0, 1)."""
+    """The simulations of all pods with pending work. `random` returns a number in [0, 1)."""
 
-    def __init__(self, tools: Tools, random: Callable[[], float], find_programs: FindPrograms) -> None:
-        self._tools = tools
+    def __init__(self, context: RunContext, random: Callable[[], float], find_behaviors: FindBehaviors) -> None:
+        self._context = context
         self._random = random
-        self._find_programs = find_programs
+        self._find_behaviors = find_behaviors
         self._new: dict[str, tuple[Object, TimerHandle]] = {}  # pods by uid that start soon
         self._runs: dict[str, PodRun] = {}
-        self._done: dict[str, set[object]] = {}  # what rules have done that do so only once
+        self._done: dict[str, set[object]] = {}  # the one-time rules that were applied, by pod
         self._closing = Tasks()
 
     def update(self, pod: Object, node: SimulatedNode, old: Object | None = None) -> None:
@@ -50,8 +51,8 @@ class PodRuns:
             run = self._open(old, node)  # the old status is the only record of the containers
             self._follow(run, pod, run.update)
         elif not _has_started(pod) and not is_deleting(pod):
-            delay_s = REJECT_AFTER_S if self._tools.find_objection(pod) else self._jitter_s()
-            self._new[uid] = pod, self._tools.clock.call_later(delay_s, self._start, uid, node)
+            delay_s = REJECT_AFTER_S if self._context.find_rejection(pod) else self._jitter_s()
+            self._new[uid] = pod, self._context.clock.call_later(delay_s, self._start, uid, node)
         elif not self._is_steady(pod):
             self.restore(pod, node)
 
@@ -60,7 +61,7 @@ class PodRuns:
         self.restore(pod, node)
 
     def restore(self, pod: Object, node: SimulatedNode) -> None:
-        """Simulates a pod whose status others may have changed while its node did not respond, or whose node has more room."""
+        """Resumes a pod whose status may have changed while its node was down, or whose node has more free resources."""
         uid = pod["metadata"]["uid"]
         if uid in self._new:
             return
@@ -70,8 +71,8 @@ class PodRuns:
     def _open(self, pod: Object, node: SimulatedNode) -> PodRun:
         uid = pod["metadata"]["uid"]
         done = self._done.setdefault(uid, set())
-        find_programs = lambda pod: self._find_programs(pod, done)  # noqa: E731
-        run = self._runs[uid] = PodRun(pod, node, self._tools, find_programs, done, self._check_idle, self._jitter_s)
+        find_behaviors = lambda pod: self._find_behaviors(pod, done)  # noqa: E731
+        run = self._runs[uid] = PodRun(pod, node, self._context, find_behaviors, done, self._check_idle, self._jitter_s)
         return run
 
     def stop(self, pod: Object, *, is_gone: bool = False) -> None:
@@ -119,10 +120,10 @@ class PodRuns:
             return not is_deleting(pod)
         if status.get("phase") != "Running" or is_stale(pod) or spec.get("activeDeadlineSeconds") is not None:
             return False
-        programs = self._find_programs(pod, self._done.get(pod["metadata"]["uid"], ()))
+        behaviors = self._find_behaviors(pod, self._done.get(pod["metadata"]["uid"], ()))
         containers = [each for field in STATUS_FIELDS[:2] for each in status.get(field) or ()]
         return all(
-            each["ready"] == programs[each["name"]].is_ready and programs[each["name"]].end.after_s == inf
+            each["ready"] == behaviors[each["name"]].is_ready and behaviors[each["name"]].end.after_s == inf
             if "running" in each["state"]
             else "terminated" in each["state"] and each["ready"]
             for each in containers

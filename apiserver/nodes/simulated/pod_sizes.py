@@ -1,9 +1,9 @@
-"""Knows which simulated nodes have room for running pods that want other resources.
+"""Admission of in-place pod resizes on simulated nodes.
 
-    spec changed ─► PodSizes.find_objection ─► none: in progress, and at once completed
-                                          └──► Deferred: again when a pod of the node ends or becomes smaller
+    spec changed ─► PodSizes.find_rejection ─► none: in progress, and completed at once
+                                          └──► Deferred: retried when a pod on the node terminates or shrinks
 
-Source of the rules: Kubernetes pkg/kubelet/allocation.
+Upstream: pkg/kubelet/allocation.
 """
 
 from __future__ import annotations
@@ -11,16 +11,17 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from apiserver.client import Object, Objects, find_condition, is_finished
-from apiserver.nodes.reports import ResizeObjection, find_resize_objection, resize_rank
+from apiserver.nodes.reports import ResizeRejection, find_resize_rejection, resize_rank
 from apiserver.objects.placement import DEFERRED, RESIZE_PENDING, allocated_spec
 
 
 class PodSizes:
-    """The resources that the nodes of a fleet have set aside.
+    """The resources that the nodes of a fleet have allocated to pods.
 
-    pods_on      returns the pods on a node, by its name
-    allocatable  returns the resources of a node, by its name
-    resume       called with a pod that now gets its resources, or whose reason to wait has changed
+    Args:
+        pods_on: Returns the pods on the node with this name.
+        allocatable: Returns the allocatable resources of the node with this name.
+        resume: Called with a pod whose resize is now admitted, or is deferred for another reason.
     """
 
     def __init__(
@@ -33,30 +34,32 @@ class PodSizes:
         self._allocatable = allocatable
         self._resume = resume
         self._granted: dict[str, Object] = {}  # pods by uid, with the resources that they got last
-        self._waiting: dict[str, ResizeObjection] = {}
+        self._waiting: dict[str, ResizeRejection] = {}
 
-    def find_objection(self, pod: Object) -> ResizeObjection | None:
-        """Why the pod keeps its resources, or None: it has those of its spec from now on, and others may have more room."""
-        objection = self._decide(pod)
-        if objection is None:
+    def find_rejection(self, pod: Object) -> ResizeRejection | None:
+        """Returns why the resize is not admitted. With None it is admitted, and the node's deferred resizes are
+        retried.
+        """
+        rejection = self._decide(pod)
+        if rejection is None:
             self.retry(pod["spec"]["nodeName"])
-        return objection
+        return rejection
 
-    def _decide(self, pod: Object) -> ResizeObjection | None:
+    def _decide(self, pod: Object) -> ResizeRejection | None:
         uid, node = pod["metadata"]["uid"], pod["spec"]["nodeName"]
         others = [each for each in self._pods_on(node) if each["metadata"]["uid"] != uid and not is_finished(each)]
-        objection = find_resize_objection(pod, map(self._held, others), self._allocatable(node))
+        rejection = find_resize_rejection(pod, map(self._held, others), self._allocatable(node))
         self._waiting.pop(uid, None)
-        if objection is None:
+        if rejection is None:
             self._granted[uid] = pod
-        elif objection.reason == DEFERRED:
-            self._waiting[uid] = objection
-        return objection
+        elif rejection.reason == DEFERRED:
+            self._waiting[uid] = rejection
+        return rejection
 
     def adopt(self, pod: Object) -> None:
-        """Called with each pod that existed before. It may have waited for room since then."""
+        """Called with each pod that already existed. Its resize may have been deferred."""
         if (find_condition(pod, RESIZE_PENDING) or {}).get("reason") == DEFERRED:
-            self._waiting[pod["metadata"]["uid"]] = ResizeObjection(DEFERRED, "", "")
+            self._waiting[pod["metadata"]["uid"]] = ResizeRejection(DEFERRED, "", "")
 
     def remove(self, pod: Object) -> None:
         """Called when the pod has ended or is gone."""
@@ -65,7 +68,7 @@ class PodSizes:
         self.retry(pod["spec"]["nodeName"])
 
     def retry(self, node: str) -> None:
-        """Decides again about the pods that wait for room on this node."""
+        """Retries the deferred resizes on this node."""
         if not self._waiting:
             return
         waiting = [each for each in self._pods_on(node) if each["metadata"]["uid"] in self._waiting]

@@ -1,4 +1,4 @@
-"""Serves the streams between a kubelet and its clients: commands (exec), attached containers and forwarded ports.
+"""The kubelet's streaming server for exec, attach and port-forward, over WebSocket and SPDY.
 
     client ══ WebSocket or SPDY ══ API server, which passes on bytes ══ kubelet, with this package ══ a process or port of the pod
 
@@ -23,9 +23,4 @@ if TYPE_CHECKING:
     from apiserver.nodes.streaming.kubelet_server import KubeletServer, send_text
     from apiserver.nodes.streaming.ports import serve_ports
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        commands=["serve_attached", "serve_command"],
-        kubelet_server=["KubeletServer", "send_text"],
-        ports=["serve_ports"],
-    )
+    __getattr__ = lazy_getattr(__name__)

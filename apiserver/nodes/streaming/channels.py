@@ -1,4 +1,4 @@
-"""Several streams in one WebSocket: the first byte of each message is the number of its stream, called channel.
+"""The channel.k8s.io WebSocket protocols: the first byte of each message is the number of its stream.
 
 The client chooses a subprotocol:
 

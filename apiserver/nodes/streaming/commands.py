@@ -26,7 +26,7 @@ from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Stream, work_for
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_socket
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")
 """The streams in a WebSocket, in the order of their numbers."""
@@ -36,7 +36,7 @@ OPEN_S = 30.0
 """How long the server waits until the client has opened its streams."""
 READ_BYTES = 32 * 1024
 DROP_S = 0.01
-"""Pause after each piece of output that nobody reads: a command that writes without end would keep this process busy."""
+"""The delay after each discarded chunk of output. Without it, a command that writes forever would hog this process."""
 
 Start = Callable[[], Awaitable[Attached]]
 Status = dict[str, Any]
@@ -102,7 +102,7 @@ async def _connect_opened(wanted: set[str], session: SpdySession, start: Start, 
 async def _connect(
     streams: Mapping[str, Stream], start: Start, encode: Callable[[Status], bytes], *, is_command: bool
 ) -> None:
-    """encode: the form in which the client gets the result."""
+    """Connects the streams to the process. `encode` serializes the result for the client."""
     status: Status = {"metadata": {}, "status": "Success"}
     try:
         process = await start()
@@ -136,7 +136,7 @@ async def _copy(streams: Mapping[str, Stream], process: Attached, *, ends_with_c
         await asyncio.wait({reading, leaving} if ends_with_client else {reading}, return_when=asyncio.FIRST_COMPLETED)
         return reading.result() if reading.done() else 0
     finally:
-        await end_tasks((reading, leaving, feeding))
+        await cancel_tasks((reading, leaving, feeding))
 
 
 async def _write_input(stream: Stream, process: Attached) -> None:

@@ -5,7 +5,7 @@
     GET /attach/NAMESPACE/POD/CONTAINER            as exec
     GET /portForward/NAMESPACE/POD                 as exec; see ports.py
     GET /stats/summary                             CPU and memory that the containers use, as JSON
-    GET …                                          further pages of some kubelets
+    GET …                                          further endpoints of some kubelets
 
 Source of the paths and texts: Kubernetes pkg/kubelet/server.
 """
@@ -27,7 +27,7 @@ _Given = TypeVar("_Given", contravariant=True)
 
 
 class PodAccess(Protocol[_Given]):
-    """A kubelet's part of the API. Each method responds to a request, or raises RejectedError."""
+    """The backend of the kubelet API. Each method responds to a request or raises RejectedError."""
 
     async def send_log(self, request: web.BaseRequest, pod: _Given, container: str) -> web.StreamResponse: ...
 
@@ -43,10 +43,12 @@ class PodAccess(Protocol[_Given]):
 class KubeletServer:
     """Serves the connections of a kubelet.
 
-    access    answers the requests, for the pods that find_pod returns
-    find_pod  (namespace, name) → the pod; None if the kubelet does not run it. May raise RejectedError
-    pages     functions that answer requests for further paths
-    check     raises RejectedError for requests that are not allowed; None: everybody who can connect may do everything
+    Args:
+        access: Handles the requests for the pods that `find_pod` returns.
+        find_pod: Returns a pod by namespace and name, or None if this kubelet does not run it. It may raise
+            RejectedError.
+        pages: The handlers of further paths.
+        check: Raises RejectedError to deny a request. With None, any client that can connect may do everything.
     """
 
     def __init__(
@@ -74,7 +76,7 @@ class KubeletServer:
         try:
             if self._check is not None:
                 await self._check(request)
-            return await self._answer(request)
+            return await self._route(request)
         except RejectedError as error:
             if not error.status and request.transport is not None:
                 request.transport.abort()
@@ -86,7 +88,7 @@ class KubeletServer:
             raise RejectedError(404, f'pod "{name}" does not exist\n')
         return pod
 
-    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _route(self, request: web.BaseRequest) -> web.StreamResponse:
         match request.method, *[part for part in request.path.split("/") if part]:
             case "GET", "containerLogs", namespace, pod, container:
                 return await self._access.send_log(request, self._get_pod(namespace, pod), container)

@@ -1,4 +1,4 @@
-"""The streams of a SPDY session."""
+"""The server side of a SPDY/3.1 session, which multiplexes streams over one connection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The streams between a client and the server that share a connection, and the server's part of such a session."""
+"""Multiplexed streams and the server's side of a session, common to WebSocket and SPDY."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from apiserver.protocols.web_sockets import WebSocket
 log = logging.getLogger(__name__)
 
 MAX_PIECES, PIECE_BYTES = 64, 64 * 1024
-"""When this many pieces wait to be processed, nothing more is read from the client's connection. The longest piece."""
+"""Backpressure: reading from the client stops when this many chunks are queued. Also the maximum chunk size."""
 
 
 class Stream:
-    """One stream, in both directions.
+    """One bidirectional stream. `async for` yields the client's data until the client half-closes or disconnects.
 
-    `async for` yields the client's data, until the client ends its side or hangs up. headers: by lower-case name.
-
-    send: sends (data, whether it is the last) to the client, and returns when there is room for more. hung_up: set when the
-    client has hung up, and everything that it has sent is in its streams.
+    Args:
+        headers: The stream's headers, by lower-case name.
+        send: Sends (data, is_last) to the client, and waits under backpressure.
+        hung_up: Set when the client has disconnected and all its data is in its streams.
     """
 
     def __init__(
@@ -35,7 +35,7 @@ class Stream:
         self._is_ended = self._is_closed = False
 
     async def receive(self, data: bytes, *, is_last: bool = False) -> None:
-        """Called by the session with what has arrived. Waits until there is room for it."""
+        """Called by the session with received data. Waits while the queue is full."""
         if self._is_ended:
             return
         for start in range(0, len(data), PIECE_BYTES):
@@ -78,7 +78,7 @@ class Link(Protocol):
         """The next bytes, b"" at the end."""
 
     async def write(self, data: bytes) -> None:
-        """Returns when there is room for more. Raises ConnectionError if the client has hung up."""
+        """Writes data, and waits under backpressure. Raises ConnectionError if the client has disconnected."""
 
 
 class SocketLink:
@@ -96,8 +96,8 @@ class SocketLink:
         await self._socket.write(data)
 
 
-class Session(Protocol):
-    """streams: those that the client has opened. hung_up: see Stream."""
+class StreamSession(Protocol):
+    """A multiplexed connection. `streams` are those that the client has opened; see Stream for `hung_up`."""
 
     hung_up: asyncio.Event
 
@@ -108,7 +108,7 @@ class Session(Protocol):
         """Reads from the client until it hangs up."""
 
 
-async def work_for(session: Session, work: Coroutine[Any, Any, None]) -> None:
+async def work_for(session: StreamSession, work: Coroutine[Any, Any, None]) -> None:
     """Returns when the work is done. It is cancelled if the client sends something invalid, but not if the client hangs up.
 
     Then the work gets what has arrived, and the end of each stream. What it writes is dropped.
@@ -129,7 +129,7 @@ async def work_for(session: Session, work: Coroutine[Any, Any, None]) -> None:
             log.error("a session with a pod", exc_info=error)
 
 
-async def _read(session: Session) -> None:
+async def _read(session: StreamSession) -> None:
     try:
         await session.run()
     except OSError:

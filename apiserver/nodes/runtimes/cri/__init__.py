@@ -1,10 +1,11 @@
-"""The runtime `cri`: real images and containers.
+"""The runtime `cri`: real images and containers, through the Container Runtime Interface.
 
-runtime     the client of any runtime that speaks CRI on a unix socket, such as containerd and CRI-O
-messages    converts the records of `apiserver.nodes.runtimes` to CRI's messages, and back
-streams     commands, attached containers and forwarded ports
-containerd  runs a containerd in a node's namespaces, also without root
-archives    builds images from Dockerfiles, and stores them and loaded ones for all nodes of this machine
+runtime     a client of any CRI runtime on a unix socket, such as containerd or CRI-O
+messages    converts between the types of `apiserver.nodes.runtimes` and CRI messages
+streams     exec, attach and port-forward
+sub_paths   race-free subPath mounts
+containerd  runs containerd in a node's namespaces, also rootless
+archives    builds and stores image archives for all nodes on the host
 """
 
 from apiserver.nodes.runtimes.cri.archives import (

@@ -1,4 +1,4 @@
-"""Stores the images of `apiserver image build` and `apiserver image load` in files, for all nodes of this machine.
+"""The image store of `apiserver image build` and `apiserver image load`, shared by all nodes on the host.
 
 Each image is an archive as `docker save` writes it, named after the image. A node loads it when a pod first needs the image.
 """
@@ -38,7 +38,7 @@ ENGINES: dict[str, Commands] = {
         ["docker", "save", "--output", str(file), name],
     ],
 }
-"""The programs that can build a Dockerfile, in order of preference. The first two need no daemon."""
+"""The tools that can build a Dockerfile, in order of preference. The first two need no daemon."""
 
 _SUFFIX = ".tar"
 
@@ -48,7 +48,7 @@ class ArchiveError(Exception):
 
 
 class StoredImage(NamedTuple):
-    """A stored image. name: the full name. changed_s: when it was built or loaded, in seconds since the epoch."""
+    """A stored image with its full `name`. `changed_s` is when it was built or loaded, in seconds since the epoch."""
 
     name: str
     size_bytes: int
@@ -125,7 +125,7 @@ def write_archive(file: Path, name: str, layer: bytes, command: Sequence[str]) -
 
 
 def write_bare_image(file: Path, name: str) -> None:
-    """Writes an image without programs, for containers that have the directory /usr of this machine as a volume."""
+    """Writes an image without binaries, for containers that mount the host's /usr as a volume."""
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as files:
         for directory in ("bin", "sbin", "lib", "lib64"):
@@ -156,7 +156,7 @@ def build_image(name: str, directory: Path) -> list[str]:
     """Builds the Dockerfile in a directory. Returns the image's full names. Raises BuildError, ArchiveError and OSError."""
     engine = find_engine()
     if engine is None:
-        raise BuildError("no program to build images is installed; for example: apt-get install buildah")
+        raise BuildError("no tool to build images is installed; for example: apt-get install buildah")
     with tempfile.TemporaryDirectory() as scratch:
         file = Path(scratch) / "image.tar"
         for command in ENGINES[engine](full_name(name), directory, file):

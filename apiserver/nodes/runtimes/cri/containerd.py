@@ -18,7 +18,14 @@ from pathlib import Path
 from apiserver.nodes.runtimes.cri.archives import ImageArchives, default_dir, write_archive
 from apiserver.nodes.runtimes.cri.runtime import CriRuntime
 from apiserver.nodes.runtimes.interface import RuntimeFailure, full_name
-from apiserver.nodes.runtimes.node_network import NODE_RANGE, NodeNamespace, Program, Running, Streams, open_http_proxy
+from apiserver.nodes.runtimes.node_network import (
+    NODE_RANGE,
+    NodeNamespace,
+    ProcessSpec,
+    RunningProcess,
+    StdioFds,
+    open_http_proxy,
+)
 from apiserver.nodes.runtimes.requirements import find_busybox, find_plugins, search_path
 from kvcluster.process.private_dir import keep_private
 
@@ -95,13 +102,14 @@ def lock_dir() -> Iterator[Path]:
 
 
 class Containerd:
-    """A containerd that ends with its node.
+    """A containerd that stops with its node.
 
-    node         a started one that runs images
-    directory       for images and containers, see `lock_dir`
-    sockets      a directory for unix sockets, whose paths may have only 104 bytes
-    archives     from which images are loaded when they are first needed
-    is_rootless  whether an ordinary user runs it
+    Args:
+        node: A started node that runs images.
+        directory: Holds images and containers; see `lock_dir`.
+        sockets: A directory for unix sockets, whose paths are limited to 104 bytes.
+        archives: The archives from which images are loaded on first use.
+        is_rootless: Whether an unprivileged user runs it.
     """
 
     def __init__(
@@ -131,7 +139,7 @@ class Containerd:
         running = await self._run(proxy)
         try:
             async with asyncio.timeout(START_S):
-                while not await self._answers():
+                while not await self._is_responding():
                     if running.ended.done():
                         raise RuntimeFailure("", f"containerd has ended: {self._last_line()}")
         except TimeoutError:
@@ -139,7 +147,7 @@ class Containerd:
         await self._load_pause(busybox)
         self._keeping = asyncio.create_task(self._keep_running(running, proxy))
 
-    async def _keep_running(self, running: Running, proxy: str) -> None:
+    async def _keep_running(self, running: RunningProcess, proxy: str) -> None:
         """Restarts containerd if it ends before the node. Its containers keep running, because they are not its children."""
         while True:
             code = await running.ended
@@ -178,14 +186,14 @@ class Containerd:
         network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}
         (self._directory / "cni/10-pods.conflist").write_text(json.dumps(network))
 
-    async def _run(self, proxy: str) -> Running:
+    async def _run(self, proxy: str) -> RunningProcess:
         env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
         env |= {"HTTP_PROXY": proxy, "HTTPS_PROXY": proxy, "PATH": search_path()}
         null = os.open(os.devnull, os.O_RDWR)
         output = os.open(self._directory / "log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         try:
             command = ["containerd", "--config", str(self._directory / "config.toml")]
-            return await self._node.start_program(Program(command, env), Streams(null, output, output))
+            return await self._node.start_process(ProcessSpec(command, env), StdioFds(null, output, output))
         except OSError as error:
             raise RuntimeFailure("", f"cannot start containerd: {error}") from error
         finally:
@@ -195,7 +203,7 @@ class Containerd:
     def _last_line(self) -> str:
         return (self._directory / "log").read_text(errors="replace").strip().rpartition("\n")[2]
 
-    async def _answers(self) -> bool:
+    async def _is_responding(self) -> bool:
         try:
             await self._ctr("version")
         except RuntimeFailure:
@@ -222,7 +230,7 @@ class Containerd:
         await self._ctr("images", "import", str(file))
 
     async def mount_image(self, image: str, directory: str) -> None:
-        """Mounts the files of an image in the node, read-only, unless they are there. It ends when the directory is deleted."""
+        """Mounts an image's files read-only in the node, unless they are mounted. Deleting the directory unmounts them."""
         async with self._mounting:
             try:
                 await self._node.run("sh", "-c", _MOUNT_IMAGE, self.socket, image, directory)

@@ -1,4 +1,4 @@
-"""Converts the records of `apiserver.nodes.runtimes` to CRI's messages, and back."""
+"""Converts between the types of `apiserver.nodes.runtimes` and CRI's protobuf messages."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from apiserver.nodes.runtimes.interface import (
     ContainerConfig,
     Image,
     Limits,
-    Profile,
     Sandbox,
     SandboxConfig,
     Security,
+    SecurityProfile,
 )
 from kvcluster import pb
 
@@ -58,7 +58,7 @@ def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
             security_context=pb.LinuxSandboxSecurityContext(
                 namespace_options=_namespaces(config),
                 privileged=config.is_privileged,
-                seccomp=_profile(Profile("RuntimeDefault")),
+                seccomp=_profile(SecurityProfile("RuntimeDefault")),
             ),
         ),
     )
@@ -96,9 +96,9 @@ def kept_config(found: pb.PodSandbox) -> pb.PodSandboxConfig:
 def build_container(
     config: ContainerConfig, sandbox: pb.PodSandboxConfig, node: str, target_id: str, image_user: str
 ) -> pb.CriContainerConfig:
-    """The configuration of a container. target_id: the container whose processes the new one can see, or "".
+    """Builds a container's CRI configuration.
 
-    image_user: a number or a name; "": root.
+    `target_id` is the container whose PID namespace it joins, or "". `image_user` is a number, a name, or "" for root.
     """
     shared = sandbox.linux.security_context.namespace_options
     pid = _TARGET if target_id else shared.pid
@@ -177,7 +177,7 @@ def _security(security: Security, namespaces: pb.NamespaceOption, image_user: st
     return made
 
 
-def _profile(profile: Profile) -> pb.SecurityProfile:
+def _profile(profile: SecurityProfile) -> pb.SecurityProfile:
     return pb.SecurityProfile(profile_type=_PROFILES[profile.kind], localhost_ref=profile.name)
 
 

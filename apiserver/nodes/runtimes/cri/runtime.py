@@ -1,4 +1,4 @@
-"""The runtime `cri`: containers of a runtime that speaks Kubernetes' container runtime interface, such as containerd or CRI-O."""
+"""The runtime `cri`: a client of the Container Runtime Interface, for containerd, CRI-O and others."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from apiserver.nodes.runtimes.cri import messages
 from apiserver.nodes.runtimes.cri.streams import COMMANDS, PORTS, CommandStreams, forward_port, open_session
-from apiserver.nodes.runtimes.cri.volume_parts import VolumeParts
+from apiserver.nodes.runtimes.cri.sub_paths import SubPathMounts
 from apiserver.nodes.runtimes.interface import (
     Attached,
     Container,
@@ -22,10 +22,10 @@ from apiserver.nodes.runtimes.interface import (
     Limits,
     Mount,
     PullSecret,
+    ResourceUsage,
     RuntimeFailure,
     Sandbox,
     SandboxConfig,
-    Usage,
 )
 from apiserver.nodes.runtimes.node_network import HostPorts, MemoryLimits, NodeNamespace
 from apiserver.nodes.runtimes.sandbox.safe_open import make_dir
@@ -36,31 +36,30 @@ from kvcluster.errors import KvClusterError
 from kvcluster.process.private_dir import remove_dir
 
 POLL_S = 1.0
-"""Pause between two checks of the containers, if the runtime sends no events."""
+"""The polling interval if the runtime sends no events."""
 POLL_WITH_EVENTS_S = 10.0
-"""The same, if it sends events: some may be lost while it restarts."""
-PAUSES_AFTER_EVENT_S = (0.02, 0.1, 0.5, 2.0)
-"""Pauses before the checks that follow an event, because containerd sends it a little before its lists show the change."""
+"""The polling interval if it sends events. Some may be lost while it restarts."""
+DELAYS_AFTER_EVENT_S = (0.02, 0.1, 0.5, 2.0)
+"""The delays of the polls after an event. containerd sends an event shortly before its lists show the change."""
 
 _EVENTS = 'topic~="/tasks/(start|exit|oom)"'
-_Answer = TypeVar("_Answer")
+_Response = TypeVar("_Answer")
 _MISSING = "not found"
 
 
 class CriRuntime:
-    """The client of a container runtime. See `Runtime` for the methods.
+    """A CRI client that implements `Runtime`. Call `open` first and `close` last; the containers keep running.
 
-    path         the runtime's unix socket
-    node         only sandboxes created under this name are visible
-    address      the node's
-    network      where the runtime and the pods are; this process then also opens host ports and measures containers. None: the
-                 runtime does, in the network of this machine
-    load_image   loads an image of this name into the runtime, and returns False if there is none
-    mount_image  mounts the files of an image at a directory
-    is_rootless  root in a pod is an ordinary user of this machine; this process limits the memory of containers, because the
-                 runtime cannot
-
-    Starts with `open`, ends with `close`; the containers keep running.
+    Args:
+        path: The runtime's unix socket.
+        node: The node's name. Only sandboxes that were created under it are visible.
+        address: The node's IP address.
+        network: The namespaces of the runtime and the pods. This process then opens host ports and measures containers.
+            With None, the runtime does both, in the host's network.
+        load_image: Loads an image by name into the runtime, and returns False if there is none.
+        mount_image: Mounts the files of an image at a directory.
+        is_rootless: Whether root in a pod is an unprivileged host user. This process then enforces memory limits,
+            because the runtime cannot.
     """
 
     def __init__(
@@ -84,7 +83,7 @@ class CriRuntime:
         self._is_rootless = is_rootless
         self._processes: dict[str, int] = {}
         self._limits: dict[str, Limits] = {}
-        self._parts: dict[str, VolumeParts] = {}
+        self._sub_paths: dict[str, SubPathMounts] = {}
         self._memory_limits = MemoryLimits(network, self._kill) if network is not None else None
         self._host_ports: dict[str, HostPorts] = {}
         self._channel: Channel | None = None
@@ -112,15 +111,15 @@ class CriRuntime:
 
     # Calls ------------------------------------------------------------------------------------------------------------
 
-    async def _call(self, method: str, request: Any, answer: type[_Answer], reason: str = "") -> _Answer:
-        """Raises RuntimeFailure with the reason and the runtime's text."""
+    async def _call(self, method: str, request: Any, response_type: type[_Response], reason: str = "") -> _Response:
+        """Calls the runtime. Raises RuntimeFailure with `reason` and the runtime's message."""
         service = "ImageService" if "Image" in method else "RuntimeService"
         try:
             channel = await self._get_channel()
             response = await channel.call(f"/runtime.v1.{service}/{method}", request.SerializeToString())
         except (KvClusterError, TimeoutError) as error:
             raise RuntimeFailure(reason, str(error)) from error
-        return answer.FromString(response)  # type: ignore[attr-defined]
+        return response_type.FromString(response)  # type: ignore[attr-defined]
 
     async def _get_channel(self) -> Channel:
         """The open connection, or a new one, on which containerd is asked for its events. Raises ConnectionLostError."""
@@ -135,7 +134,7 @@ class CriRuntime:
             return self._channel
 
     async def _try(self, method: str, request: Any) -> None:
-        """Makes a call that may be repeated. Does nothing if the sandbox, container or image no longer exists."""
+        """Makes an idempotent call. Does nothing if the sandbox, container or image no longer exists."""
         try:
             await self._call(method, request, pb.CriId)
         except RuntimeFailure as failure:
@@ -166,14 +165,14 @@ class CriRuntime:
 
     async def _watch(self) -> None:
         """Calls on_change for every sandbox whose containers have changed."""
-        pauses_s: Iterator[float] = iter(())
+        delays_s: Iterator[float] = iter(())
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(next(pauses_s, POLL_WITH_EVENTS_S if self._has_events else POLL_S)):
+                async with asyncio.timeout(next(delays_s, POLL_WITH_EVENTS_S if self._has_events else POLL_S)):
                     await self._woken.wait()
                 self._woken.clear()
-                pauses_s = iter(PAUSES_AFTER_EVENT_S)
-                await asyncio.sleep(next(pauses_s))
+                delays_s = iter(DELAYS_AFTER_EVENT_S)
+                await asyncio.sleep(next(delays_s))
             with contextlib.suppress(RuntimeFailure):  # the kubelet reports it
                 await self._look()
 
@@ -279,9 +278,9 @@ class CriRuntime:
                 Mount(each.host_path, each.container_path, "w" not in each.permissions) for each in config.devices
             ]
             config = config._replace(mounts=[*config.mounts, *devices], devices=())
-        image, parts = await self._find_image(config.image), VolumeParts(self._network, sandbox.log_directory)
+        image, sub_paths = await self._find_image(config.image), SubPathMounts(self._network, sandbox.log_directory)
         try:
-            config = config._replace(mounts=[await parts.bind(mount) for mount in config.mounts])
+            config = config._replace(mounts=[await sub_paths.bind(mount) for mount in config.mounts])
             request = pb.CreateContainerRequest(
                 pod_sandbox_id=sandbox_id,
                 config=messages.build_container(config, sandbox, self._node, target_id, image.user if image else ""),
@@ -289,9 +288,9 @@ class CriRuntime:
             )
             made = await self._call("CreateContainer", request, pb.CriId, "CreateContainerError")
         except BaseException:
-            parts.release()
+            sub_paths.release()
             raise
-        self._limits[made.id], self._parts[made.id] = config.limits, parts
+        self._limits[made.id], self._sub_paths[made.id] = config.limits, sub_paths
         return made.id
 
     async def _find_running(self, sandbox_id: str, name: str) -> str:
@@ -305,13 +304,13 @@ class CriRuntime:
         try:
             await self._call("StartContainer", pb.CriId(id=container_id), pb.CriId, "RunContainerError")
         finally:
-            self._release_parts(container_id)
+            self._release_sub_paths(container_id)
         if limits.memory_bytes or limits.pod_memory_bytes:
             await self._limit_memory(container_id, limits)
 
-    def _release_parts(self, container_id: str) -> None:
-        if (parts := self._parts.pop(container_id, None)) is not None:
-            parts.release()
+    def _release_sub_paths(self, container_id: str) -> None:
+        if (sub_paths := self._sub_paths.pop(container_id, None)) is not None:
+            sub_paths.release()
 
     async def resize_container(self, container_id: str, limits: Limits) -> None:
         await self._limit_memory(container_id, limits)
@@ -321,7 +320,7 @@ class CriRuntime:
             await self._call("UpdateContainerResources", request, pb.CriId)
 
     async def _limit_memory(self, container_id: str, limits: Limits) -> None:
-        """Control groups limit single containers, but only for root."""
+        """Enforces the memory limits that cgroups do not: they limit single containers, and only for root."""
         checked = limits if self._is_rootless else Limits(pod_memory_bytes=limits.pod_memory_bytes)
         if self._memory_limits is None or not (self._is_rootless or checked.pod_memory_bytes):
             return
@@ -341,7 +340,7 @@ class CriRuntime:
         await self._try("RemoveContainer", pb.CriId(id=container_id))
         self._known.pop(container_id, None)
         self._limits.pop(container_id, None)
-        self._release_parts(container_id)
+        self._release_sub_paths(container_id)
         process = self._processes.pop(container_id, 0)
         if self._memory_limits is not None:
             self._memory_limits.remove(process)
@@ -444,17 +443,19 @@ class CriRuntime:
         address = host or await self._address(sandbox_id) or self._node_address
         return await connect_socket(self._new_socket(socket.SOCK_STREAM), address, port)
 
-    async def stats(self) -> dict[str, Usage]:
+    async def stats(self) -> dict[str, ResourceUsage]:
         if self._network is not None:
             running = [each.id for each in await self._containers() if each.state == messages.RUNNING]
             processes = {await self._process(id): id for id in running}
             used = await self._network.read_usage(*processes) if processes else {}
-            return {processes[process]: Usage(*figures) for process, figures in used.items()}
+            return {processes[process]: ResourceUsage(*figures) for process, figures in used.items()}
         wanted = pb.ContainerStatsFilter(label_selector={messages.NODE_LABEL: self._node})
         request = pb.ListContainerStatsRequest(filter=wanted)
         response = await self._call("ListContainerStats", request, pb.ListContainerStatsResponse)
         return {
-            each.attributes.id: Usage(each.cpu.usage_core_nano_seconds.value, each.memory.working_set_bytes.value)
+            each.attributes.id: ResourceUsage(
+                each.cpu.usage_core_nano_seconds.value, each.memory.working_set_bytes.value
+            )
             for each in response.stats
             if each.HasField("cpu")
         }

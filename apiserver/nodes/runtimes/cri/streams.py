@@ -1,4 +1,4 @@
-"""The client of a runtime's streaming server, which runs commands, attaches to containers and forwards ports.
+"""A SPDY client of a CRI runtime's streaming server, for exec, attach and port-forward.
 
     CRI: Exec → a URL ─── POST, Upgrade: SPDY/3.1 ──▶ streams for stdin, stdout, stderr, the terminal's size, the result
 
@@ -27,7 +27,7 @@ DETACH_S = 1.0
 """How long the runtime may take to pass on the last input, after `attach`."""
 
 
-class SpdySession(asyncio.Protocol):
+class SpdyClientSession(asyncio.Protocol):
     """A connection to the streaming server. Unread data of a stream makes the server wait.
 
     work: a task that the session keeps alive.
@@ -51,11 +51,11 @@ class SpdySession(asyncio.Protocol):
         return number, reader
 
     async def send(self, stream: int, data: bytes) -> None:
-        """Returns when there is room for more. Raises BrokenPipeError if the server has ended the stream."""
+        """Sends data, and waits under backpressure. Raises BrokenPipeError if the server has closed the stream."""
         for start in range(0, len(data), PIECE_BYTES):
             await self._may_write.wait()
             if self._transport.is_closing() or self._streams[stream].at_eof():
-                raise BrokenPipeError("nobody reads the program's input any more")
+                raise BrokenPipeError("the process has closed its input")
             self._spdy.send(stream, data[start : start + PIECE_BYTES])
             self._flush()
 
@@ -117,7 +117,7 @@ class SpdySession(asyncio.Protocol):
         self._may_write.set()
 
 
-async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdySession:
+async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyClientSession:
     """Connects to the streaming server. protocol: COMMANDS or PORTS. Raises RuntimeFailure."""
     parts = urlsplit(url)
     request = (
@@ -127,7 +127,7 @@ async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdySe
     loop, made = asyncio.get_running_loop(), new_socket()
     try:
         await loop.sock_connect(made, (parts.hostname or "127.0.0.1", parts.port or 80))
-        transport, session = await loop.create_connection(SpdySession, sock=made)
+        transport, session = await loop.create_connection(SpdyClientSession, sock=made)
     except OSError as error:
         made.close()
         raise RuntimeFailure("", f"cannot reach the runtime's streaming server at {parts.netloc}: {error}") from error
@@ -147,7 +147,12 @@ class CommandStreams:
     """
 
     def __init__(
-        self, session: SpdySession, *, tty: bool, stdin: bool, exit_code: Callable[[], Awaitable[int]] | None = None
+        self,
+        session: SpdyClientSession,
+        *,
+        tty: bool,
+        stdin: bool,
+        exit_code: Callable[[], Awaitable[int]] | None = None,
     ) -> None:
         self._session, self._exit_code = session, exit_code
         _, result = session.open({"streamtype": "error"})
@@ -206,7 +211,7 @@ class CommandStreams:
         self._session.close()
 
 
-async def forward_port(session: SpdySession, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """A connection to a port of the pod, through the streaming server. It ends at once if nobody listens there."""
     headers = {"port": str(port), "requestid": "0"}
     session.open({**headers, "streamtype": "error"})

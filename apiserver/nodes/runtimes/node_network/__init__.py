@@ -1,10 +1,10 @@
-"""The namespaces in which the pods of real nodes run, with a network and a bridge. They need no root.
+"""The rootless Linux namespaces, network and bridge in which the pods of real nodes run.
 
 namespace      a node with namespaces
-bare_node      a node without namespaces, for systems that reject them
-host_ports     the host ports of pods
-outgoing       connections from pods to other networks, such as the internet
-memory_limits  ends programs that use too much memory
+bare_node      a node without namespaces, for systems that forbid them
+host_ports     the hostPorts of pods
+outgoing       egress from pods to other networks, such as the internet
+memory_limits  kills containers that exceed their memory limit
 """
 
 import subprocess
@@ -16,8 +16,8 @@ from apiserver.nodes.runtimes.node_network.namespace import (
     NODE_RANGE,
     NamespacesRejectedError,
     NodeNamespace,
-    Running,
-    Streams,
+    RunningProcess,
+    StdioFds,
 )
 from apiserver.nodes.runtimes.node_network.outgoing import (
     connect_outside,
@@ -25,11 +25,11 @@ from apiserver.nodes.runtimes.node_network.outgoing import (
     open_http_proxy,
 )
 from apiserver.nodes.runtimes.requirements import missing_packages
-from apiserver.nodes.runtimes.sandbox.program import Program
+from apiserver.nodes.runtimes.sandbox.launch import ProcessSpec
 
 
 async def open_node() -> NodeNamespace | BareNode:
-    """Starts a node with namespaces, or one without if this machine rejects them. Then `limits` says what does not work."""
+    """Starts a node with namespaces, or without them if the host forbids them. `limits` then says what does not work."""
     try:
         return await open_namespace()
     except NamespacesRejectedError as rejected:

@@ -1,8 +1,8 @@
-"""A node without namespaces: programs run as plain processes, each with a supervisor that ends all its descendants.
+"""A node without namespaces: containers are plain processes, each with a supervisor that kills its descendants.
 
-For systems that reject namespaces: Docker containers, and Ubuntu's default for ordinary users. Landlock keeps programs from
-changing the user's files. The node has the methods of a NodeNamespace that the runtime `process` needs, with the differences that
-`limits` describes.
+It is for systems that forbid namespaces, such as Docker containers and Ubuntu's default for unprivileged users.
+Landlock keeps workloads from changing the user's files. The node has those methods of NodeNamespace that the runtime
+`process` needs; `limits` describes the differences.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ import tempfile
 from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import NamedTuple
 
-from apiserver.nodes.runtimes.node_network.namespace import CODE_DIR, Running, Streams, finish_start
-from apiserver.nodes.runtimes.sandbox.program import Allowed, Program
+from apiserver.nodes.runtimes.node_network.namespace import CODE_DIR, RunningProcess, StdioFds, finish_start
+from apiserver.nodes.runtimes.sandbox.launch import Allowed, ProcessSpec
 from apiserver.nodes.runtimes.sandbox.rootfs import Volume
 from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
 from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage
@@ -37,8 +37,8 @@ _DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"
 """Not /dev/pts, which contains the terminals of the user."""
 
 
-class _Surroundings(NamedTuple):
-    """What the programs of a container share. variables: contain the path of its directory. allowed: what they can use."""
+class _Environment(NamedTuple):
+    """What the processes of a container share: `variables` with the path of its directory, and the files `allowed`."""
 
     variables: dict[str, str]
     allowed: Allowed
@@ -63,7 +63,7 @@ class BareNode:
         self._directory = PrivateDir()
         self._addresses: dict[str, str] = {}
         self._supervisors: dict[int, asyncio.subprocess.Process] = {}
-        self._surroundings: dict[int, _Surroundings] = {}
+        self._environments: dict[int, _Environment] = {}
         self._waiting: set[asyncio.Future[int]] = set()
         self.is_running = False
 
@@ -113,20 +113,20 @@ class BareNode:
     async def remove_dir(self, path: str) -> None:
         await asyncio.to_thread(remove_dir, path)
 
-    async def start_program(
-        self, program: Program, streams: Streams, *, pod: str = "", within: int = 0, beside: int = 0
-    ) -> Running:
-        """Raises OSError if the program cannot be started. within: ignored, every program sees all processes."""
+    async def start_process(
+        self, spec: ProcessSpec, streams: StdioFds, *, pod: str = "", within: int = 0, beside: int = 0
+    ) -> RunningProcess:
+        """Starts a process, or raises OSError. `within` is ignored, because there are no PID namespaces."""
         if not self.is_running:
             raise ConnectionResetError("the node has ended")
-        surroundings = self._surroundings.get(beside) or self._make_dir(program, self._addresses.get(pod, self.address))
+        environment = self._environments.get(beside) or self._make_dir(spec, self._addresses.get(pod, self.address))
         trouble, trouble_end = os.pipe()
         try:
             with tempfile.TemporaryFile() as file:
-                file.write(_adapt(program, surroundings.variables).encode())
+                file.write(_adapt(spec, environment.variables).encode())
                 file.flush()
                 numbers = self._lifeline, file.fileno(), trouble_end
-                allowed = surroundings.allowed
+                allowed = environment.allowed
                 supervisor = await asyncio.create_subprocess_exec(
                     sys.executable, "-I", "-S", "-c", _SUPERVISOR, *map(str, numbers), json.dumps(allowed),
                     pass_fds=(*numbers, *allowed.opened),
@@ -135,24 +135,24 @@ class BareNode:
         except BaseException:
             os.close(trouble)
             if not beside:
-                _close_all(surroundings.allowed.opened)
+                _close_all(environment.allowed.opened)
             raise
         finally:
             os.close(trouble_end)
         self._supervisors[supervisor.pid] = supervisor
-        self._surroundings[supervisor.pid] = surroundings
+        self._environments[supervisor.pid] = environment
         ended = asyncio.ensure_future(self._wait(supervisor))
         self._waiting.add(ended)
         ended.add_done_callback(self._waiting.discard)
-        return await finish_start(Running(supervisor.pid, ended), trouble)
+        return await finish_start(RunningProcess(supervisor.pid, ended), trouble)
 
-    def _make_dir(self, program: Program, address: str) -> _Surroundings:
+    def _make_dir(self, spec: ProcessSpec, address: str) -> _Environment:
         """Makes a directory for a container, with links to its volumes. Raises OSError if it cannot show them."""
         root = tempfile.mkdtemp(dir=self._directory.name)
         places, writable = {"/": root}, [root, *filter(os.path.exists, _DEVICES)]
         readable: list[str] = []
         with contextlib.ExitStack() as opened:
-            for volume in sorted(program.volumes or (), key=lambda volume: volume.target):
+            for volume in sorted(spec.volumes or (), key=lambda volume: volume.target):
                 path = f"{os.path.realpath(volume.source)}/{volume.sub_path}"
                 source = path_of(opened.enter_context(open_beneath("/", path)))
                 _link(volume, places)
@@ -161,20 +161,20 @@ class BareNode:
             os.makedirs(root + "/tmp", exist_ok=True)
             kept, read = ([os.open(path, os.O_PATH) for path in paths] for paths in (writable, readable))
         variables = {"POD_ROOT": root, "TMPDIR": root + "/tmp", "POD_IP": address, "HOST": address}
-        return _Surroundings(variables, Allowed(kept, read, [*private_paths(), "/dev/pts"]))
+        return _Environment(variables, Allowed(kept, read, [*private_paths(), "/dev/pts"]))
 
     async def _wait(self, supervisor: asyncio.subprocess.Process) -> int:
         """Returns the exit code of a program. The last one of a container deletes its directory."""
         code = await supervisor.wait()
         del self._supervisors[supervisor.pid]
-        surroundings = self._surroundings.pop(supervisor.pid)
-        if surroundings not in self._surroundings.values():
-            _close_all(surroundings.allowed.opened)
-            await self.remove_dir(surroundings.variables["POD_ROOT"])
+        environment = self._environments.pop(supervisor.pid)
+        if environment not in self._environments.values():
+            _close_all(environment.allowed.opened)
+            await self.remove_dir(environment.variables["POD_ROOT"])
         return code if code >= 0 else 128 - code
 
     async def send_signal(self, process: int, number: int) -> None:
-        """SIGKILL ends all processes of the program."""
+        """Signals a workload. SIGKILL kills all its processes."""
         if process in self._supervisors:
             with contextlib.suppress(ProcessLookupError):
                 self._supervisors[process].send_signal(signal.SIGQUIT if number == signal.SIGKILL else number)
@@ -205,8 +205,8 @@ def _close_all(descriptors: Iterable[int]) -> None:
         os.close(descriptor)
 
 
-def _adapt(program: Program, variables: dict[str, str]) -> Program:
-    """Changes a program to run without namespaces. A working directory that this machine lacks is taken from $POD_ROOT."""
-    directory = program.directory if os.path.isdir(program.directory) else variables["POD_ROOT"] + program.directory
-    env = {**variables, **program.env}
-    return program._replace(user=0, group=0, volumes=None, files={}, directory=directory, env=env)
+def _adapt(spec: ProcessSpec, variables: dict[str, str]) -> ProcessSpec:
+    """Adapts a spec to run without namespaces. A working directory that the host lacks is looked up under $POD_ROOT."""
+    directory = spec.directory if os.path.isdir(spec.directory) else variables["POD_ROOT"] + spec.directory
+    env = {**variables, **spec.env}
+    return spec._replace(user=0, group=0, volumes=None, files={}, directory=directory, env=env)

@@ -1,4 +1,4 @@
-"""The host ports of a pod, through which programs outside the pods' network reach it."""
+"""The hostPorts of a pod, through which clients outside the pod network reach it."""
 
 from __future__ import annotations
 

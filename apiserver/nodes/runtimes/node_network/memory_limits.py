@@ -1,4 +1,4 @@
-"""Ends programs that exceed their memory limit, without root and without control groups."""
+"""Enforces memory limits without root or cgroups, by polling and killing the containers that exceed them."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from apiserver.nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.nodes.runtimes.node_network.namespace import NodeNamespace
 
 CHECK_S = 1.0
-"""Pause between two checks. A program can exceed its limit for this long."""
+"""The polling interval. A container can exceed its limit for this long."""
 
 
 class _Limit(NamedTuple):
-    """own_bytes: of the program. pod_bytes: of all programs of the pod together."""
+    """The memory limits of one container (`own_bytes`) and of its whole pod (`pod_bytes`)."""
 
     own_bytes: float
     pod: str
@@ -25,7 +25,7 @@ class _Limit(NamedTuple):
 
 
 class MemoryLimits:
-    """Checks programs that have a limit, or whose pod has one. end: kills a program."""
+    """Polls the containers that have a limit, or whose pod has one. `end` kills a container's process."""
 
     def __init__(self, node: NodeNamespace | BareNode, end: Callable[[int], Awaitable[None]]) -> None:
         self._node = node
@@ -35,7 +35,7 @@ class MemoryLimits:
         self._task: asyncio.Task[None] | None = None
 
     def set(self, process: int, limits: Limits, pod: str) -> None:
-        """Sets or changes the limits of a running program. pod: its id."""
+        """Sets or changes the limits of a running process in the pod with this ID."""
         self._limits.pop(process, None)
         if limits.memory_bytes or limits.pod_memory_bytes:
             self._limits[process] = _Limit(limits.memory_bytes or inf, pod, limits.pod_memory_bytes or inf)
@@ -43,7 +43,7 @@ class MemoryLimits:
             self._task = asyncio.create_task(self._check())
 
     def remove(self, process: int) -> str:
-        """Call it when the program has ended. Returns the reason for the container's status; "" if the limit was not exceeded."""
+        """Forgets an exited process. Returns the reason for the container's status, or "" if it kept to its limit."""
         self._limits.pop(process, None)
         if not self._limits:
             self.close()

@@ -1,7 +1,7 @@
-"""A node with namespaces, controlled by this ordinary process: its sockets, its pods' networks, its programs.
+"""A node in Linux namespaces, whose sockets, pod networks and processes this unprivileged process controls.
 
     this process (asyncio, no special rights)          the node: user, network, mount and process namespace
-      kubelet, proxy, DNS, probes  ◀── sockets ──────    keeper, process 1 (runtimes/inside)
+      kubelet, proxy, DNS, probes  ◀── sockets ──────    keeper, PID 1 (runtimes/sandbox)
                                    ─── requests ────▶      ├ bridge pods0 10.244.0.1
                                                            └ pods: eth0 10.244.0.2 …, programs
 
@@ -29,7 +29,7 @@ from typing import Any, NamedTuple
 
 from apiserver.nodes.runtimes.requirements import search_path
 from apiserver.nodes.runtimes.sandbox.keeper import MAX_MESSAGE_BYTES
-from apiserver.nodes.runtimes.sandbox.program import Program
+from apiserver.nodes.runtimes.sandbox.launch import ProcessSpec
 from apiserver.protocols.forwarding import connect_socket
 from kvcluster.process.private_dir import private_paths, remove_dir
 
@@ -49,31 +49,32 @@ _OWN_MOUNTS = ["--mount", "--propagation=slave", "--mount-proc"]
 
 
 class NamespacesRejectedError(Exception):
-    """This machine does not let this user create namespaces. The text is the system's error."""
+    """The host does not let this user create namespaces. The message is the system's error."""
 
 
-class Streams(NamedTuple):
-    """Descriptors for a program's standard streams. The caller closes them after the start."""
+class StdioFds(NamedTuple):
+    """The descriptors for the standard streams of a new process. The caller closes them after the start."""
 
     stdin: int
     stdout: int
     stderr: int
 
 
-class Running(NamedTuple):
-    """A program that was started. process: its id in the node. ended: its exit code, 128 + the signal's number if killed."""
+class RunningProcess(NamedTuple):
+    """A started process. `process` is its PID in the node. `ended` yields its exit code, or 128 + the signal number."""
 
     process: int
     ended: asyncio.Future[int]
 
 
 class NodeNamespace:
-    """A node with namespaces. Starts with `start`, ends with `close`.
+    """A node with namespaces. Call `start` first and `close` last.
 
-    runs_images  for containers of real images, the node has mounts of its own, and all user ids that /etc/subuid grants
-    user         the user whose rights the node has; only root may choose another one
-    python       the interpreter for the keeper, which that user must be able to run
-    pod_range    the addresses of pods. The first one belongs to the node
+    Args:
+        runs_images: Gives the node its own mount namespace and all UIDs that /etc/subuid grants, for real images.
+        user: The user whose privileges the node has. Only root may choose another user.
+        python: The interpreter for the keeper, which that user must be able to run.
+        pod_range: The pod CIDR. Its first address belongs to the node.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class NodeNamespace:
                 )  # fmt: skip
             except FileNotFoundError as error:
                 await self.close()
-                raise NamespacesRejectedError("the program `unshare` is missing (package util-linux)") from error
+                raise NamespacesRejectedError("the binary `unshare` is missing (package util-linux)") from error
         try:
             await ready
             await self._request("open_bridge", self.address, self.pod_range.prefixlen)
@@ -266,17 +267,18 @@ class NodeNamespace:
 
     # Programs ---------------------------------------------------------------------------------------------------------
 
-    async def start_program(
-        self, program: Program, streams: Streams, *, pod: str = "", within: int = 0, beside: int = 0
-    ) -> Running:
-        """Starts a program in a pod, or beside a running program (its process id) in the same container, or in the node itself.
+    async def start_process(
+        self, spec: ProcessSpec, streams: StdioFds, *, pod: str = "", within: int = 0, beside: int = 0
+    ) -> RunningProcess:
+        """Starts a process in a pod, in the container of the running process `beside`, or in the node itself.
 
-        within: a running program of the pod whose processes it sees. Raises OSError if the program cannot be started.
+        `within` is a running process of the pod whose PID namespace it joins. Raises OSError if the process cannot be
+        started.
         """
         trouble, trouble_end = os.pipe()
         try:
             with tempfile.TemporaryFile() as file:
-                file.write(program._replace(hidden=private_paths()).encode())
+                file.write(spec._replace(hidden=private_paths()).encode())
                 file.flush()
                 descriptors = [file.fileno(), *streams, trouble_end]
                 process = await self._request(
@@ -287,7 +289,7 @@ class NodeNamespace:
             raise
         finally:
             os.close(trouble_end)
-        return await finish_start(Running(process, self._ending(process)), trouble)
+        return await finish_start(RunningProcess(process, self._ending(process)), trouble)
 
     async def run(self, *command: str, stdin: bytes = b"") -> bytes:
         """Runs a command in the node, such as `nft`, and returns its output. Raises subprocess.CalledProcessError."""
@@ -297,8 +299,8 @@ class NodeNamespace:
             source.seek(0)
             env = {**os.environ, "PATH": search_path()}
             try:
-                running = await self.start_program(
-                    Program([*command], env), Streams(source.fileno(), output_end, errors.fileno())
+                running = await self.start_process(
+                    ProcessSpec([*command], env), StdioFds(source.fileno(), output_end, errors.fileno())
                 )
             except BaseException:
                 os.close(output)
@@ -317,14 +319,14 @@ class NodeNamespace:
             await self._request("signal", process, number)
 
     async def read_usage(self, *processes: int) -> dict[int, tuple[int, int]]:
-        """Returns (nanoseconds of CPU time, bytes of memory) by process id. processes: by default all running programs."""
+        """Returns (CPU time in nanoseconds, memory in bytes) by PID. The default is all running workloads."""
         with tempfile.TemporaryFile() as file:
             await self._request("usage", *processes, descriptors=[file.fileno()])
             file.seek(0)
             return {int(process): (used[0], used[1]) for process, used in json.load(file).items()}
 
     async def read_own_memory(self, process: int) -> int:
-        """Returns the bytes that a program uses alone, see inside/usage.py; 0 if it has ended."""
+        """Returns the private memory of a workload in bytes (sandbox/usage.py), or 0 if it has exited."""
         return int(await self._request("memory", process))
 
     # Requests to the keeper -------------------------------------------------------------------------------------------
@@ -386,8 +388,10 @@ def _is_admin() -> bool:
     return bool(rights >> _CAP_SYS_ADMIN & 1)
 
 
-async def finish_start(running: Running, trouble: int) -> Running:
-    """Waits until the program runs: then the pipe `trouble` ends. Otherwise it contains an OSError, which is raised."""
+async def finish_start(running: RunningProcess, trouble: int) -> RunningProcess:
+    """Waits until the process has started, which closes the pipe `trouble`. Raises the OSError that the pipe may
+    contain.
+    """
     if problem := await _read_all(trouble):
         await running.ended
         number, text, name = json.loads(problem)

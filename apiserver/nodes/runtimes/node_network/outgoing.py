@@ -1,4 +1,4 @@
-"""TCP connections from pods, and from programs of the node, to the networks of this machine, such as the internet.
+"""Rootless TCP egress from pods and node processes to the host's networks, such as the internet.
 
 The node's network is not connected with the machine's, because this would need root. So the node's kernel redirects every
 connection to an outside address to one listener, and this process makes the same connection from the machine.
@@ -15,14 +15,14 @@ from urllib.parse import urlsplit
 from urllib.request import getproxies
 
 from apiserver.nodes.runtimes.node_network.namespace import NodeNamespace
-from apiserver.protocols.forwarding import Connect, carry, connect_for_pod
+from apiserver.protocols.forwarding import Connect, connect_for_pod, relay
 from kvcluster.process.listening import BACKLOG
 
 _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"
 """Addresses of Services, which are not redirected."""
-_THIS_MACHINE = (0, 127)
-"""The first bytes of addresses that lead to programs on this machine. Only forged packets of a pod can have them."""
+_LOCALHOST = (0, 127)
+"""The first bytes of addresses that reach localhost. Only a pod's forged packets can have them."""
 _RULES = """
 table ip outgoing {{
     chain prerouting {{
@@ -55,8 +55,8 @@ async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) 
         with contextlib.closing(writer), contextlib.suppress(OSError):
             accepted = writer.get_extra_info("socket")
             port, address = struct.unpack_from("!2xH4s", accepted.getsockopt(socket.SOL_IP, _ORIGINAL_TARGET, 16))
-            if address[0] not in _THIS_MACHINE:
-                await carry(reader, writer, *await connect(socket.inet_ntoa(address), port))
+            if address[0] not in _LOCALHOST:
+                await relay(reader, writer, *await connect(socket.inet_ntoa(address), port))
 
     listener = node.new_socket()
     listener.bind((node.address, 0))
@@ -94,7 +94,7 @@ async def open_http_proxy(node: NodeNamespace, connect: Connect | None = None, *
                 writer.write(b"HTTP/1.1 200 Connected\r\n\r\n")
             else:
                 other_writer.write(head)
-            await carry(reader, writer, other_reader, other_writer)
+            await relay(reader, writer, other_reader, other_writer)
 
     listener = node.new_socket()
     listener.bind(("127.0.0.1", 0))

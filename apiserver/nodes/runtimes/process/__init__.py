@@ -1,12 +1,12 @@
-"""Pods as programs of this machine, without images, without root and without a daemon.
+"""The runtime `process`: pods as host processes, without images, root or a daemon.
 
-runtime         the methods of `Runtime`
-programs        builds the program of a container, from its command or a well-known image, and its error messages
-streams         standard streams: pipes and terminals, for logs, exec and attach
+runtime         implements `Runtime`
+entrypoints     builds a container's process from its command or a well-known image
+streams         pipes and terminals, for logs, exec and attach
 container_log   log files in CRI's format
 
-Each container has its own process tree and layer of files, each pod its own address, hostname and ports. Containers do not have
-the files of an image, nor limits of CPU time.
+Each container has its own process tree and writable layer. Each pod has its own address, hostname and ports. Containers
+have neither the files of an image nor CPU limits.
 """
 
 from apiserver.nodes.runtimes.process.runtime import ProcessRuntime

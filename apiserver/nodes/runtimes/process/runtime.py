@@ -1,4 +1,4 @@
-"""The runtime `process`: pods are programs of this machine, in namespaces of their own."""
+"""The runtime `process`, which runs pods as host processes in their own namespaces."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from apiserver.nodes.runtimes.interface import (
     Image,
     Limits,
     PullSecret,
+    ResourceUsage,
     RuntimeFailure,
     Sandbox,
     SandboxConfig,
-    Usage,
 )
 from apiserver.nodes.runtimes.node_network import (
     BareNode,
     HostPorts,
     MemoryLimits,
     NodeNamespace,
-    Program,
-    Running,
-    Streams,
+    ProcessSpec,
+    RunningProcess,
+    StdioFds,
 )
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
-from apiserver.nodes.runtimes.process.programs import IMAGES, KnownImage, explain, find_image, make_program
-from apiserver.nodes.runtimes.process.streams import Ends, ProgramStreams
+from apiserver.nodes.runtimes.process.entrypoints import IMAGES, KnownImage, build_process_spec, explain, find_image
+from apiserver.nodes.runtimes.process.streams import Ends, ProcessStreams
 from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath
 from kvcluster import __version__
 from kvcluster.process.tasks import Tasks
@@ -48,12 +48,12 @@ LAST_OUTPUT_S = 2.0
 
 @dataclass(slots=True)
 class _Pod:
-    """A sandbox. holder: the program whose process namespace the containers share; None if they do not."""
+    """A sandbox. `holder` is the process whose PID namespace the containers share, or None if they share none."""
 
     config: SandboxConfig
     sandbox: Sandbox
     host_ports: HostPorts
-    holder: Running | None = None
+    holder: RunningProcess | None = None
 
 
 @dataclass(slots=True)
@@ -65,9 +65,9 @@ class _Run:
 
     config: ContainerConfig
     container: Container
-    program: Program
+    spec: ProcessSpec
     start: asyncio.Task[None] | None = None
-    running: Running | None = None
+    running: RunningProcess | None = None
     ends: Ends | None = None
     log: ContainerLog | None = None
     held: list[int] = field(default_factory=list)
@@ -76,12 +76,14 @@ class _Run:
 
 
 class ProcessRuntime:
-    """Runs pods as programs of this machine. See `Runtime` for the methods.
+    """A `Runtime` that runs pods as host processes.
 
-    node: from `open_node`; the caller closes it after the runtime. Runtimes that share it have pods that can reach each other.
-    address: that of the kubelet's node.
-    images: the programs of containers without a command, by the last part of the image's name.
-    clock: for the times of pods and containers, with which the kubelet calculates. Grace periods pass in real time.
+    Args:
+        node: From `open_node`. The caller closes it after the runtime. The pods of runtimes that share it can reach
+            each other.
+        address: The IP address of the kubelet's node.
+        images: The entrypoints of containers without a command, by short image name.
+        clock: Supplies the timestamps of pods and containers. Grace periods pass in real time.
     """
 
     def __init__(
@@ -147,8 +149,8 @@ class ProcessRuntime:
     async def _start_holder(self, pod: _Pod) -> None:
         null = os.open(os.devnull, os.O_RDWR)
         try:
-            program = Program(_HOLDER, {"PATH": os.environ.get("PATH", os.defpath)}, volumes=[])
-            pod.holder = await self._node.start_program(program, Streams(null, null, null), pod=pod.sandbox.id)
+            spec = ProcessSpec(_HOLDER, {"PATH": os.environ.get("PATH", os.defpath)}, volumes=[])
+            pod.holder = await self._node.start_process(spec, StdioFds(null, null, null), pod=pod.sandbox.id)
         finally:
             os.close(null)
         pod.holder.ended.add_done_callback(lambda _: self.on_change(pod.sandbox.id))
@@ -208,12 +210,12 @@ class ProcessRuntime:
 
     async def create_container(self, sandbox_id: str, config: ContainerConfig) -> str:
         pod = self._pod(sandbox_id)
-        program = make_program(pod.config, pod.sandbox.ip, config, find_image(config, self._known_images))
+        spec = build_process_spec(pod.config, pod.sandbox.ip, config, find_image(config, self._known_images))
         container = Container(
             secrets.token_hex(16), sandbox_id, config.name, config.attempt, "created", config.image, self._clock.now_s(),
             labels=config.labels, annotations=config.annotations,
         )  # fmt: skip
-        self._runs[container.id] = _Run(config, container, program)
+        self._runs[container.id] = _Run(config, container, spec)
         return container.id
 
     async def start_container(self, container_id: str) -> None:
@@ -232,11 +234,11 @@ class ProcessRuntime:
             run.held = _hold_volumes(run.config, directory)
             run.ends = Ends(terminal=run.config.tty, stdin=run.config.stdin, log=run.log)
             async with _opened(run.ends) as streams:
-                run.running = await self._node.start_program(
-                    run.program, streams, pod=run.container.sandbox_id, within=sharing.process if sharing else 0
+                run.running = await self._node.start_process(
+                    run.spec, streams, pod=run.container.sandbox_id, within=sharing.process if sharing else 0
                 )
         except OSError as error:
-            message = explain(error, run.program, run.config)
+            message = explain(error, run.spec, run.config)
             self._end(
                 run, run.container._replace(started_s=started_s, exit_code=128, reason="StartError", message=message)
             )
@@ -245,15 +247,15 @@ class ProcessRuntime:
         self._memory_limits.set(run.running.process, run.config.limits, run.container.sandbox_id)
         self._watchers.start(self._wait_for_end(run, run.running, run.ends, sharing is not None))
 
-    def _find_target(self, run: _Run) -> Running | None:
-        """The program of the container whose processes this one should see."""
+    def _find_target(self, run: _Run) -> RunningProcess | None:
+        """Returns the process of the container whose PID namespace this one joins."""
         for id in self._containers_of(run.container.sandbox_id) if run.config.target else ():
             other = self._runs[id]
             if other.config.name == run.config.target and other.running is not None and not other.exited.is_set():
                 return other.running
         return None
 
-    async def _wait_for_end(self, run: _Run, running: Running, ends: Ends, is_shared: bool) -> None:
+    async def _wait_for_end(self, run: _Run, running: RunningProcess, ends: Ends, is_shared: bool) -> None:
         exit_code = await running.ended
         for command in [*run.commands]:  # the kernel has ended them only if the container had processes of its own
             with contextlib.suppress(ConnectionResetError):
@@ -340,16 +342,16 @@ class ProcessRuntime:
         run = self._run(container_id)
         if run.running is None or run.exited.is_set():
             raise RuntimeFailure("", f'container "{run.config.name}" is not running')
-        env = {**run.program.env, **({"TERM": "xterm"} if tty else {})}
-        program = run.program._replace(command=[*command], env=env, volumes=None, terminal=tty)
+        env = {**run.spec.env, **({"TERM": "xterm"} if tty else {})}
+        spec = run.spec._replace(command=[*command], env=env, volumes=None, terminal=tty)
         ends = Ends(terminal=tty, stdin=stdin)
         try:
             async with _opened(ends) as streams:
                 readers = ends.attach()  # before the program can write
-                running = await self._node.start_program(program, streams, beside=run.running.process)
+                running = await self._node.start_process(spec, streams, beside=run.running.process)
         except OSError as error:
             ends.close()
-            raise RuntimeFailure("", explain(error, program)) from error
+            raise RuntimeFailure("", explain(error, spec)) from error
 
         run.commands.add(running.process)
         running.ended.add_done_callback(lambda _: run.commands.discard(running.process))
@@ -360,7 +362,7 @@ class ProcessRuntime:
             await self._node.send_signal(running.process, signal.SIGKILL)
             ends.close()
 
-        return ProgramStreams(ends, readers, running.ended, close)
+        return ProcessStreams(ends, readers, running.ended, close)
 
     async def attach(self, container_id: str) -> Attached:
         run = self._run(container_id)
@@ -372,7 +374,7 @@ class ProcessRuntime:
             if once:
                 ends.close_stdin()
 
-        return ProgramStreams(ends, ends.attach(), run.running.ended, close, ends_stdin=once)
+        return ProcessStreams(ends, ends.attach(), run.running.ended, close, ends_stdin=once)
 
     async def connect(
         self, sandbox_id: str, port: int, host: str = "", *, from_inside: bool = False
@@ -385,10 +387,10 @@ class ProcessRuntime:
         except ConnectionRefusedError:
             return await self._node.connect(address, port, pod=sandbox_id)
 
-    async def stats(self) -> dict[str, Usage]:
+    async def stats(self) -> dict[str, ResourceUsage]:
         used = await self._node.read_usage()
         running = {run.running.process: id for id, run in self._runs.items() if run.running and not run.exited.is_set()}
-        return {running[process]: Usage(*figures) for process, figures in used.items() if process in running}
+        return {running[process]: ResourceUsage(*figures) for process, figures in used.items() if process in running}
 
 
 def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
@@ -412,8 +414,8 @@ async def _close_started(starting: asyncio.Task[Attached]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _opened(ends: Ends) -> AsyncIterator[Streams]:
-    """The program's ends of its streams, until it has started."""
+async def _opened(ends: Ends) -> AsyncIterator[StdioFds]:
+    """Yields the child's ends of its streams, and closes them after its start."""
     streams = await ends.open()
     try:
         yield streams

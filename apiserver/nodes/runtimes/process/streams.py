@@ -1,4 +1,4 @@
-"""The standard streams of programs: pipes and terminals."""
+"""The standard streams of container processes: pipes and pseudo-terminals."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import termios
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from apiserver.nodes.runtimes.node_network import Streams
+from apiserver.nodes.runtimes.node_network import StdioFds
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
 
 _END_OF_INPUT = b"\x04"
@@ -161,9 +161,9 @@ class Readers(NamedTuple):
 
 
 class Ends:
-    """This process's ends of a program's streams. With a terminal there is no stderr, and stdin is always there.
+    """The parent's ends of a child's standard streams. With a terminal, there is always stdin and never stderr.
 
-    The program opens the terminal, because it must be one of its container. Call `take_terminal` when it has started.
+    The child opens the terminal, because it must belong to the container. Call `take_terminal` after its start.
     """
 
     def __init__(self, *, terminal: bool, stdin: bool, log: ContainerLog | None = None) -> None:
@@ -174,12 +174,12 @@ class Ends:
         self._new_terminal: socket.socket | None = None
         self._has_stdin = stdin
 
-    async def open(self) -> Streams:
+    async def open(self) -> StdioFds:
         """Returns the program's ends of the streams. Close them when it has started."""
         if self.stderr is None:
             self._new_terminal, theirs = socket.socketpair()
             end = theirs.detach()
-            return Streams(end, end, end)
+            return StdioFds(end, end, end)
         if self._has_stdin:
             stdin, end = os.pipe()
             self.stdin = Input(end)
@@ -191,7 +191,7 @@ class Ends:
             await _read(end, output)
             os.fchmod(its_end, 0o622)  # so that any user of the program can open it as /dev/stdout
             ends.append(its_end)
-        return Streams(stdin, *ends)
+        return StdioFds(stdin, *ends)
 
     def take_terminal(self) -> None:
         """Does nothing if the program has none. Raises ProcessLookupError if the program was killed before it could open one."""
@@ -241,7 +241,7 @@ class Ends:
         return [self.stdout] if self.stderr is None else [self.stdout, self.stderr]
 
 
-class ProgramStreams:
+class ProcessStreams:
     """The streams of a command or of a container: see `Attached`. close: called when they are closed."""
 
     def __init__(

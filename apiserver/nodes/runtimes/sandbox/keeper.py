@@ -1,9 +1,9 @@
-"""The keeper: the process that holds a node's namespaces. It creates sockets and networks for pods, and starts their programs.
+"""The keeper: the init process of a node, which creates sockets and pod networks and starts workloads.
 
-It is process 1 of the node's process namespace. When the program that started it ends, even by SIGKILL, the keeper reads the end
-of its requests and ends too, and the kernel kills everything in the namespace.
+It is process 1 of the node's process namespace. When its parent exits, even by SIGKILL, the keeper reads EOF on its request socket
+and exits too, and the kernel kills everything in the namespace.
 
-On nodes for programs of this machine, it stays in the machine's mount namespace. With a copy, file systems would stay in use
+With the runtime `process`, it stays in the machine's mount namespace. With a copy, file systems would stay in use
 after the machine has unmounted them.
 
 It processes messages from two unix sockets, one at a time:
@@ -27,6 +27,7 @@ import socket
 import sys
 
 from apiserver.nodes.runtimes.sandbox import kernel, netlink
+from apiserver.nodes.runtimes.sandbox.launch import LaunchFds, close_others, run
 from apiserver.nodes.runtimes.sandbox.mounts import (
     MemoryVolumes,
     bind,
@@ -34,7 +35,6 @@ from apiserver.nodes.runtimes.sandbox.mounts import (
     open_processes,
     protect_new_mounts,
 )
-from apiserver.nodes.runtimes.sandbox.program import Streams, close_others, run
 from apiserver.nodes.runtimes.sandbox.safe_open import resolve_beneath
 from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage, read_written
 
@@ -45,14 +45,14 @@ _POD_NAMESPACES = {"net": kernel.NEW_NETWORK, "uts": kernel.NEW_HOSTNAME, "ipc":
 
 
 class Keeper:
-    """has_mounts: this process has a mount namespace of its own."""
+    """The state of a node's init process. `has_mounts` tells whether it has its own mount namespace."""
 
     def __init__(self, requests: socket.socket, *, has_mounts: bool) -> None:
         self._requests = requests
         self._own = _open_namespaces()
         self._own_processes = os.open("/proc/self/ns/pid", os.O_RDONLY)
         self._pods: dict[str, dict[int, int]] = {}
-        self._programs: set[int] = set()
+        self._workloads: set[int] = set()
         self._has_mounts = has_mounts
         self._processes = "/proc" if has_mounts else open_processes()
         self._memory_volumes = MemoryVolumes()
@@ -125,17 +125,17 @@ class Keeper:
             os.close(descriptor)
 
     def do_start(self, pod: str, within: int, *streams: int) -> int:
-        """Starts a program in a pod and returns its process id. pod "": in the node's own namespaces.
+        """Starts a workload in a pod, or in the node's own namespaces if `pod` is "". Returns its PID.
 
-        It is process 1 of a new process namespace, or one more process in the namespace of the program `within`.
+        It becomes PID 1 of a new PID namespace, or joins the PID namespace of the process `within`.
         """
         if not pod:
-            return self._fork(Streams(*streams), {})
+            return self._fork(LaunchFds(*streams), {})
         if within:
-            return self._fork_in(within, Streams(*streams), self._namespaces(pod))
+            return self._fork_in(within, LaunchFds(*streams), self._namespaces(pod))
         kernel.unshare(kernel.NEW_PROCESSES)
         try:
-            return self._fork(Streams(*streams), self._namespaces(pod))
+            return self._fork(LaunchFds(*streams), self._namespaces(pod))
         finally:
             kernel.enter(self._own_processes, kernel.NEW_PROCESSES)
 
@@ -145,10 +145,12 @@ class Keeper:
 
     def do_join(self, process: int, *streams: int) -> int:
         """Starts a program beside another one, in all of its namespaces."""
-        return self._fork_in(process, Streams(*streams))
+        return self._fork_in(process, LaunchFds(*streams))
 
-    def _fork_in(self, process: int, streams: Streams, namespaces: dict[int, int] | None = None) -> int:
-        """Starts a program in the process namespace of another one. namespaces: None for those of the process."""
+    def _fork_in(self, process: int, streams: LaunchFds, namespaces: dict[int, int] | None = None) -> int:
+        """Starts a process in the PID namespace of another one. Without `namespaces`, it joins all of that one's
+        namespaces.
+        """
         self._check(process)
         target = kernel.open_process(process)
         try:
@@ -158,11 +160,11 @@ class Keeper:
             kernel.enter(self._own_processes, kernel.NEW_PROCESSES)
             os.close(target)
 
-    def _fork(self, streams: Streams, namespaces: dict[int, int]) -> int:
+    def _fork(self, streams: LaunchFds, namespaces: dict[int, int]) -> int:
         process = os.fork()
         if process == 0:
             run(streams, namespaces)
-        self._programs.add(process)
+        self._workloads.add(process)
         return process
 
     def do_signal(self, process: int, number: int) -> None:
@@ -170,7 +172,7 @@ class Keeper:
         os.kill(process, number)
 
     def _check(self, process: int) -> None:
-        if process not in self._programs:
+        if process not in self._workloads:
             raise ProcessLookupError(3, "the process has ended")
 
     def do_usage(self, *arguments: int) -> None:
@@ -180,20 +182,20 @@ class Keeper:
         """
         *processes, file = arguments
         with open(file, "w", closefd=False) as found:
-            usage = read_usage(processes or self._programs, self._processes)
-            for process in self._programs.intersection(usage):
+            usage = read_usage(processes or self._workloads, self._processes)
+            for process in self._workloads.intersection(usage):
                 time_ns, memory_bytes = usage[process]
                 usage[process] = time_ns, memory_bytes + read_written(process, self._processes)
             json.dump(usage, found)
 
     def do_memory(self, process: int) -> int:
-        written_bytes = read_written(process, self._processes) if process in self._programs else 0
+        written_bytes = read_written(process, self._processes) if process in self._workloads else 0
         return read_own_memory(process, self._processes, written_bytes)
 
     # The loop ---------------------------------------------------------------------------------------------------------
 
-    def answer(self) -> bool:
-        """Answers one request. Returns False if there will be no more."""
+    def serve_request(self) -> bool:
+        """Serves one request. Returns False if there will be no more."""
         message, descriptors, _, _ = socket.recv_fds(self._requests, MAX_MESSAGE_BYTES, MAX_DESCRIPTORS)
         for descriptor in descriptors:
             os.set_inheritable(descriptor, False)
@@ -212,12 +214,12 @@ class Keeper:
     def report_ended(self) -> None:
         """Reports all ended programs in one message, so that the socket does not fill up while the other side is busy."""
         ended = []
-        while self._programs:
+        while self._workloads:
             process, status = os.waitpid(-1, os.WNOHANG)
             if not process:
                 break
-            if process in self._programs:  # others are orphans of the node's own programs
-                self._programs.remove(process)
+            if process in self._workloads:  # others are orphans of the node's own programs
+                self._workloads.remove(process)
                 code = os.waitstatus_to_exitcode(status)
                 ended.append([process, code if code >= 0 else 128 - code])
         if ended:
@@ -225,7 +227,7 @@ class Keeper:
 
     def protect_new_mounts(self) -> None:
         """Call it when the machine has mounted or unmounted something."""
-        protect_new_mounts(self._processes, self._programs, [self._memory_volumes.namespace])
+        protect_new_mounts(self._processes, self._workloads, [self._memory_volumes.namespace])
 
     def give_socket(self, sockets: socket.socket) -> None:
         pod, family, kind = json.loads(sockets.recv(MAX_MESSAGE_BYTES))
@@ -276,7 +278,7 @@ def main() -> None:
         ready, _, changed = select.select([requests, sockets, woken], [], [mounts])
         if changed:
             keeper.protect_new_mounts()
-        if requests in ready and not keeper.answer():
+        if requests in ready and not keeper.serve_request():
             return
         if sockets in ready:
             keeper.give_socket(sockets)

@@ -1,6 +1,6 @@
-"""Linux system calls that the module `os` lacks, in Python 3.11 or in that of conda-forge, by calls of the C library.
+"""Wrappers for the Linux system calls that `os` lacks in Python 3.11 or in conda-forge's build.
 
-Each raises OSError.
+They call the C library. Each raises OSError.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _BELOW_PATH = 1
 _CHANGE_FILES, _CHANGE_DIRS, _READ_FILES = 0x4002, 0x3FF0, 0x4
 """Rights of Landlock: to write and truncate files; to create, remove and move what is in a directory; to read files."""
 _SCOPES = 0x3
-"""Landlock rejects signals, and connections to abstract unix sockets, of programs outside."""
+"""Landlock denies signals to processes outside the sandbox, and connections to their abstract unix sockets."""
 _NO_NEW_PRIVILEGES = 38
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -102,7 +102,7 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
     _check(_libc.mount(source_bytes, target_bytes, kind_bytes, flags, option_bytes), target)
 
 
-class Mount(NamedTuple):
+class MountInfo(NamedTuple):
     """A mount. flags: READ_ONLY and others. is_slave: what the machine mounts in it and unmounts changes here, too.
 
     source: a device, or the name that was given for a file system without one.
@@ -116,7 +116,7 @@ class Mount(NamedTuple):
     source: str
 
 
-def read_mounts(process: str = "/proc/self") -> list[Mount]:
+def read_mounts(process: str = "/proc/self") -> list[MountInfo]:
     """Returns the mounts that a process sees. Source of the format: proc_pid_mountinfo(5)."""
     found = []
     with open(process + "/mountinfo", "rb") as lines:
@@ -126,7 +126,7 @@ def read_mounts(process: str = "/proc/self") -> list[Mount]:
             flags = sum(_FLAGS.get(option, 0) for option in options.split(b","))
             end = tags.index(b"-")
             is_slave, source = any(tag.startswith(b"master:") for tag in tags[:end]), os.fsdecode(tags[end + 2])
-            found.append(Mount(int(number), int(parent), os.fsdecode(unescaped), flags, is_slave, source))
+            found.append(MountInfo(int(number), int(parent), os.fsdecode(unescaped), flags, is_slave, source))
     return found
 
 
@@ -161,27 +161,29 @@ def detach(target: str) -> None:
 
 
 def adopt_orphans() -> None:
-    """Makes descendants of this process its children when their parent ends."""
+    """Makes this process a subreaper, which adopts its orphaned descendants."""
     _check(_libc.prctl(_SET_SUBREAPER, 1, 0, 0, 0))
 
 
 def give_up_mounting() -> None:
-    """The next program of this process cannot change mounts, nor look into processes that can."""
+    """After the next exec, this process can neither change mounts nor inspect processes that can."""
     for capability in (_PTRACE, _ADMIN):
         _check(_libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0))
 
 
-def give_up_machine() -> None:
-    """The next program of this process has no rights over the machine, such as its disks and network, even as root.
+def drop_host_capabilities() -> None:
+    """After the next exec, this process has no privileges over the host, such as its disks and network, even as root.
 
-    It keeps the capabilities that container runtimes give by default, except that to make device files.
+    It keeps the default capabilities of container runtimes, except CAP_MKNOD.
     """
     for capability in set(range(64)) - _KEPT:
         _libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0)  # fails for ordinary users, who have none
 
 
 def reject_new_privileges() -> None:
-    """From now on, no program gets privileges from its file, as `sudo` does. Ordinary users must do this before they restrict."""
+    """Sets no_new_privs, which disables setuid binaries such as `sudo`. Unprivileged users need it to restrict
+    themselves.
+    """
     _check(_libc.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
 
 
@@ -191,7 +193,7 @@ def can_restrict_writing() -> bool:
 
 
 def can_restrict_signals() -> bool:
-    """Whether `restrict_files` also rejects signals: on Linux 6.12 and newer."""
+    """Whether `restrict_files` also restricts signals, which needs Linux 6.12 or newer."""
     return _landlock_version() >= 6
 
 

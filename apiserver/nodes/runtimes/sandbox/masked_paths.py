@@ -1,6 +1,6 @@
-"""The files of the kernel that Kubernetes protects from containers, unless they are privileged or have `procMount: Unmasked`.
+"""The masked and read-only paths in /proc and /sys, unless a container is privileged or has `procMount: Unmasked`.
 
-Source: Kubernetes pkg/securitycontext/util.go.
+Upstream: pkg/securitycontext/util.go.
 """
 
 MASKED_PATHS = (

@@ -1,7 +1,7 @@
-"""Mounts of containers that do not change with their own file system: volumes in memory, and what the machine mounts later.
+"""Mounts outside a container's root file system: tmpfs volumes, and what the host mounts later.
 
-The keeper stays in the machine's mount namespace, where it has no rights. If it left this namespace, it could not return. So
-children do all work in others.
+The keeper stays in the host's mount namespace, where it has no privileges. If it left that namespace, it could not
+return. So child processes do all the work in other namespaces.
 """
 
 from __future__ import annotations
@@ -108,15 +108,17 @@ def bind(volume: str, sub_path: str, target: str) -> None:
             kernel.mount(path_of(source), path_of(place), flags=kernel.BIND | kernel.RECURSIVE)
 
 
-def protect_new_mounts(directory: str, programs: Collection[int], others: Collection[int | None]) -> None:
-    """Makes read-only what the machine has mounted in read-only directories of containers.
+def protect_new_mounts(directory: str, workloads: Collection[int], others: Collection[int | None]) -> None:
+    """Makes new host mounts read-only where they appear in read-only directories of containers.
 
-    If the kernel rejects it, because a program has already opened a file there to write to it, its container is killed. So is a
-    program that this user may run but not read, because it keeps others out of its namespace. When they start again, these mounts
-    are read-only for them.
+    If the kernel rejects that because a file there is already open for writing, the container is killed. So is one
+    whose binary this user may execute but not read, because that keeps others out of its namespace. After a restart,
+    these mounts are read-only for them.
 
-    directory: /proc of the node's processes. programs: the first process of each container, and others that the node has started.
-    others: mount namespaces that are not those of containers.
+    Args:
+        directory: The /proc of the node's processes.
+        workloads: The first process of each container, and other processes that the node has started.
+        others: Mount namespaces that belong to no container.
     """
     skipped = [os.stat("/proc/self/ns/mnt"), *(os.fstat(each) for each in others if each is not None)]
     seen = {(each.st_dev, each.st_ino) for each in skipped}
@@ -129,7 +131,7 @@ def protect_new_mounts(directory: str, programs: Collection[int], others: Collec
                 found.append((process, os.open(f"{directory}/{process}/ns/mnt", os.O_RDONLY), mounts))
             seen.add((own.st_dev, own.st_ino))
         except PermissionError:
-            if process in programs:
+            if process in workloads:
                 os.kill(process, signal.SIGKILL)
         except OSError:
             pass  # it has ended
@@ -164,7 +166,7 @@ def _kill_beside(process: int, directory: str, processes: Collection[int]) -> No
                     os.kill(other, signal.SIGKILL)
 
 
-def _find_new_mounts(process: str) -> list[kernel.Mount]:
+def _find_new_mounts(process: str) -> list[kernel.MountInfo]:
     mounts = kernel.read_mounts(process)
     protected = {mount.number for mount in mounts if mount.is_slave and mount.flags & kernel.READ_ONLY}
     new = []

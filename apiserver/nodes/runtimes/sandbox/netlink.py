@@ -1,4 +1,4 @@
-"""Network interfaces, addresses and routes of the current network namespace, by rtnetlink messages to the kernel.
+"""Configures the interfaces, addresses and routes of the current network namespace with rtnetlink.
 
 Does the same as `ip link`, `ip address` and `ip route`, but without starting a program: a pod's network is ready in about 1 ms.
 Numbers and layouts: rtnetlink(7), and linux/if_link.h, if_addr.h and rtnetlink.h.
@@ -14,7 +14,7 @@ _NEW_LINK = 16
 _NEW_ADDRESS = 20
 _OLD_ADDRESS = 21
 _NEW_ROUTE = 24
-_ANSWER_CREATE = 0x1 | 0x4 | 0x400  # NLM_F_REQUEST, NLM_F_ACK, NLM_F_CREATE
+_CREATE_FLAGS = 0x1 | 0x4 | 0x400  # NLM_F_REQUEST, NLM_F_ACK, NLM_F_CREATE
 _UP = 1
 _NAME, _BRIDGE, _INFO, _NAMESPACE = 3, 10, 18, 28  # attributes of a link
 _INFO_KIND = 1
@@ -89,9 +89,9 @@ def _text(kind: int, value: str) -> bytes:
 
 
 def _ask(kind: int, body: bytes) -> None:
-    """Raises OSError if the kernel rejects."""
+    """Sends a request. Raises OSError if the kernel rejects it."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as kernel:
-        kernel.send(struct.pack("=IHHII", 16 + len(body), kind, _ANSWER_CREATE, 1, 0) + body)
+        kernel.send(struct.pack("=IHHII", 16 + len(body), kind, _CREATE_FLAGS, 1, 0) + body)
         (error,) = struct.unpack_from("=i", kernel.recv(4096), 16)
     if error:
         raise OSError(-error, os.strerror(-error))

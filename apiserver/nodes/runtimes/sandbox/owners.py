@@ -1,7 +1,7 @@
-"""Lets programs give files to users that their namespace does not have: the call succeeds, and the owner stays.
+"""A seccomp filter that turns chown to unmapped users into a successful no-op.
 
-A pod of an ordinary user has a single user id. As root in the pod, `tar` (so `kubectl cp`), `cp -a` and many start scripts give
-files to other users, and would fail because the kernel rejects ids that it cannot translate.
+A rootless pod has a single UID. When they run as root in the pod, `tar` (and so `kubectl cp`), `cp -a` and many
+entrypoint scripts chown files to other users. They would fail, because the kernel rejects IDs that are not mapped.
 
 Sources: seccomp(2), user_namespaces(7).
 """
@@ -17,9 +17,9 @@ from apiserver.nodes.runtimes.sandbox.seccomp import (
     IF_EQUAL,
     LOAD,
     RETURN,
-    Machine,
     Step,
-    find_machine,
+    SyscallTable,
+    find_syscall_table,
     install,
 )
 
@@ -34,20 +34,20 @@ _KEEP_SPEED = 4
 
 
 def ignore_unknown_owners() -> None:
-    """From now on, in this process and its children, if it is root and the only user. Without seccomp, they are rejected."""
+    """Installs the filter if this process is root and the only mapped user. Without seccomp, such calls still fail."""
     with open("/proc/self/uid_map") as ranges:
         users = sum(int(line.split()[2]) for line in ranges)
     if users == 1 and os.getuid() == 0:
         with suppress(OSError):
-            machine = find_machine()
-            install([*_build_filter(machine, os.getgid())], machine, _KEEP_SPEED)
+            table = find_syscall_table()
+            install([*_build_filter(table, os.getgid())], table, _KEEP_SPEED)
 
 
-def _build_filter(machine: Machine, group: int) -> Iterator[Step]:
+def _build_filter(table: SyscallTable, group: int) -> Iterator[Step]:
     yield LOAD, 0, 0, 4  # the architecture
-    yield IF_EQUAL, 1, 0, machine.architecture
+    yield IF_EQUAL, 1, 0, table.architecture
     yield RETURN, 0, 0, ALLOW
-    for number, argument in machine.owners.items():
+    for number, argument in table.owners.items():
         yield LOAD, 0, 0, 0  # the number of the call
         yield IF_EQUAL, 0, 8, number
         yield LOAD, 0, 0, _ARGUMENTS + 8 * argument

@@ -1,13 +1,13 @@
-"""The file system of a container: the files of this machine, a layer for changes, and the container's volumes.
+"""The root file system of a container: overlays of the host's files, a writable layer, and volumes.
 
     /usr /etc /var …   overlays: the machine's directories can be read; changes go to a layer in memory that ends with the container
     /dev /run /proc    new ones
     /sys               the machine's, but read-only, as the kernel's settings below /proc
-    private files      hidden: those that programs of kvcluster have written, such as kubeconfigs
+    private files      hidden: those that kvcluster has written, such as kubeconfigs
     volumes, files     mounted at their paths, whose missing parts are created in the layer
     /.machine          the machine's files, read-only. Links lead there from files and mounts that cannot be in an overlay
 
-So a program changes nothing of this machine but its volumes. An ordinary user can do all of this in a user namespace, in
+So a container changes nothing on the host but its volumes. An ordinary user can do all of this in a user namespace, in
 about 5 ms.
 
 An overlay does not show what is mounted inside its directory, and ordinary users may not create one above such mounts. So a directory
@@ -99,7 +99,7 @@ def change_root(
             _hide(path, path)
     for volume in mounts:
         _mount(volume)
-    _protect_machine(view)
+    _protect_host(view)
     for path in hidden:
         if os.path.lexists(_MACHINE + path):
             _hide(path, _MACHINE + path)
@@ -155,7 +155,7 @@ def _make_new_dirs() -> None:
     _mount(Volume(_MACHINE + "/sys", "/sys", read_only=True))
 
 
-def _protect_machine(view: _View) -> None:
+def _protect_host(view: _View) -> None:
     """Makes _MACHINE read-only. Directories of which the container has its own are the same there."""
     # A mount on a socket would keep its file system in use when the machine unmounts it.
     own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
@@ -288,7 +288,7 @@ class _View:
             if volume.target.startswith(path + "/") and not os.path.lexists(_MACHINE + volume.target):
                 _make_like(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
         if self._home.startswith(path + "/"):
-            # The directories above the home directory may belong to other users, and the kernel would refuse to copy them.
+            # The directories above the home directory may belong to other users, and the kernel would not copy them up.
             os.makedirs(f"{directory}/upper{os.path.dirname(self._home).removeprefix(path)}", exist_ok=True)
         os.chmod(directory + "/upper", os.stat(_MACHINE + path).st_mode & 0o7777)
         os.symlink(_MACHINE + path, directory + "/lower")  # whose path may contain characters that separate options

@@ -1,8 +1,8 @@
-"""Opens files and directories in places that programs of pods may change at any time.
+"""Opens paths that containers may change at any time, without symlink (TOCTOU) races.
 
-A path there must not be checked first and used later: meanwhile, a program may have replaced a directory by a link to another place.
-So links are resolved once, by `resolve_beneath`. Then `open_beneath` opens each part of the path below the one before it, without
-following links, and the caller uses what was opened.
+Such a path must not be checked first and used later, because a container may replace a directory with a symlink in
+between. So `resolve_beneath` resolves symlinks once. Then `open_beneath` opens each path component relative to the
+previous one, without following symlinks, and the caller uses the descriptor.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import Literal
 
 _LEADS_OUT = "leads out of its volume"
 _MAX_LINKS = 40
-"""As many as the kernel follows."""
+"""The maximum number of symlinks to follow, as in the kernel."""
 
 
 def resolve_beneath(directory: str, path: str) -> str:
-    """Resolves the links in a path below a directory; parts of it may be missing. Looks at nothing outside of the directory.
+    """Resolves the symlinks in a path under a directory, whose components may be missing. Reads nothing outside of it.
 
-    Raises PermissionError if the path leads out of it, and OSError for a circle of links.
+    Raises PermissionError if the path escapes the directory, and OSError for a symlink loop.
     """
     root = os.path.realpath(directory)
     found = list[str]()
@@ -54,10 +54,10 @@ def resolve_beneath(directory: str, path: str) -> str:
 def open_beneath(
     directory: str, path: str = "", *, make: Literal["", "directory", "file"] = "", mode: int | None = None
 ) -> Iterator[int]:
-    """Opens a file or directory below a directory, without following links: a descriptor that only names it (O_PATH).
+    """Opens a path under a directory without following symlinks, and returns an O_PATH descriptor.
 
-    make: what to create if it is missing, with the directories above it. mode: of what is created, by default that of the process.
-    Raises OSError, also if a part of the path is a link.
+    `make` says what to create, with its parents, if the path is missing. `mode` is its mode, by default that of the
+    process. Raises OSError, also if a path component is a symlink.
     """
     names = [name for name in path.split("/") if name not in ("", ".")]
     if ".." in names:

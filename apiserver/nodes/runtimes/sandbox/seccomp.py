@@ -1,11 +1,11 @@
-"""What programs could change of others without touching a file: keys in the kernel, limits and priorities.
+"""Isolates keyrings, rlimits and priorities with seccomp.
 
-Each program gets a session keyring of its own. Without namespaces, it also sees all processes of its user. Then its supervisor
-decides about each system call that names a process:
+Each workload gets its own session keyring. Without namespaces, it also sees all processes of its user. Its supervisor
+then decides on each system call that names a process:
 
-    program   prlimit(PID, …)  ─▶  kernel waits  ─▶  supervisor: is PID one of the program's own?  ─▶  EPERM, or the call runs
+    workload  prlimit(PID, …)  ─▶  kernel waits  ─▶  supervisor: is PID the workload's own?  ─▶  EPERM, or the call runs
 
-Calls that look into another process, such as ptrace, are rejected by Landlock. Source: seccomp(2), seccomp_unotify(2).
+Landlock denies calls that inspect another process, such as ptrace. Sources: seccomp(2), seccomp_unotify(2).
 """
 
 from __future__ import annotations
@@ -22,14 +22,19 @@ from typing import NamedTuple
 from apiserver.nodes.runtimes.sandbox import kernel
 
 Step = tuple[int, int, int, int]
-"""An instruction of a filter: what to do, how many steps to skip if the comparison holds, or if not, and a number."""
+"""A BPF instruction: opcode, jump if true, jump if false, and operand."""
 
 
-class Machine(NamedTuple):
-    """The numbers of system calls. architecture: AUDIT_ARCH_… of linux/audit.h. seccomp: the call that sets a filter.
+class SyscallTable(NamedTuple):
+    """The system call numbers of one architecture.
 
-    keys: add_key, request_key, keyctl. limits: with the id of a process first. groups: with a kind of ids first, and then the id.
-    owners: which argument is the new owner of a file, by the number of the call. The next argument is the new group.
+    Attributes:
+        architecture: The AUDIT_ARCH_… value from linux/audit.h.
+        seccomp: The call that installs a filter.
+        keys: add_key, request_key and keyctl.
+        limits: Calls whose first argument is a PID.
+        groups: Calls that take a kind of ID first, and then the ID.
+        owners: The index of the argument with a file's new owner, by call number. The next argument is the new group.
     """
 
     architecture: int
@@ -45,11 +50,11 @@ _OTHERS = (277, (217, 218, 219), (261, 118, 119, 122, 274), {140: 0, 30: 1}, {54
 with the kind that means a process. The next one means a process group, and the one after it a user.
 owners: fchownat, fchown, and on x86 also chown and lchown."""
 _MACHINES = {
-    "x86_64": Machine(
+    "x86_64": SyscallTable(
         0xC000003E, 317, (248, 249, 250), (302, 142, 144, 203, 314), {141: 0, 251: 1}, {260: 2, 93: 1, 92: 1, 94: 1}
     ),
-    "aarch64": Machine(0xC00000B7, *_OTHERS),
-    "riscv64": Machine(0xC00000F3, *_OTHERS),
+    "aarch64": SyscallTable(0xC00000B7, *_OTHERS),
+    "riscv64": SyscallTable(0xC00000F3, *_OTHERS),
 }
 LOAD = 0x20
 IF_EQUAL = 0x15
@@ -74,67 +79,68 @@ def leave_keyring() -> None:
 
     If the user has too many keyrings, this process and its children cannot use the kernel's keys at all. Raises OSError.
     """
-    machine = find_machine()
+    table = find_syscall_table()
     try:
-        kernel.call(machine.keys[-1], _JOIN_SESSION_KEYRING, None)
+        kernel.call(table.keys[-1], _JOIN_SESSION_KEYRING, None)
     except OSError as error:
         if error.errno == errno.ENOSYS:  # there are no keys
             return
-        _install_rules([(IF_EQUAL, number, _REJECT) for number in machine.keys], machine, 0)
+        _install_rules([(IF_EQUAL, number, _REJECT) for number in table.keys], table, 0)
 
 
 def forbid_changing_others() -> int:
-    """From now on, this process and its children change limits and priorities only if `answer_calls` lets them. Raises OSError.
+    """Makes changes of rlimits and priorities, here and in children, subject to `handle_notifications`.
 
-    They cannot use the kernel's keys, which all processes of a user share. Returns a descriptor for `answer_calls`.
+    It also blocks the kernel's keyrings, which all processes of a user share. Returns the descriptor for
+    `handle_notifications`. Raises OSError.
     """
-    machine = find_machine()
-    asked = [(IF_EQUAL, number, _ASK) for number in (*machine.limits, *machine.groups)]
-    return _install_rules([*((IF_EQUAL, number, _REJECT) for number in machine.keys), *asked], machine, _NEW_LISTENER)
+    table = find_syscall_table()
+    asked = [(IF_EQUAL, number, _ASK) for number in (*table.limits, *table.groups)]
+    return _install_rules([*((IF_EQUAL, number, _REJECT) for number in table.keys), *asked], table, _NEW_LISTENER)
 
 
-def find_machine() -> Machine:
-    name = os.uname().machine
+def find_syscall_table() -> SyscallTable:
+    name = os.uname().table
     if name not in _MACHINES:
-        raise OSError(errno.ENOSYS, f"on {name}, pods cannot be kept from changing other programs")
+        raise OSError(errno.ENOSYS, f"on {name}, pods cannot be kept from changing other processes")
     return _MACHINES[name]
 
 
-def _install_rules(rules: Sequence[tuple[int, int, int]], machine: Machine, flags: int) -> int:
-    """rules: (comparison with the number of a call, the number, what to do)."""
+def _install_rules(rules: Sequence[tuple[int, int, int]], table: SyscallTable, flags: int) -> int:
+    """Installs a filter from `rules` of the form (comparison, system call number, action)."""
     steps = [
         (LOAD, 0, 0, 4),  # the architecture
-        (IF_EQUAL, 1, 0, machine.architecture),
+        (IF_EQUAL, 1, 0, table.architecture),
         (RETURN, 0, 0, _UNKNOWN),
         (LOAD, 0, 0, 0),  # the number of the call
     ]
     for comparison, number, action in ((_IF_GREATER, _MAX_NUMBER, _UNKNOWN), *rules):
         steps += (comparison, 0, 1, number), (RETURN, 0, 0, action)
-    return install([*steps, (RETURN, 0, 0, ALLOW)], machine, flags)
+    return install([*steps, (RETURN, 0, 0, ALLOW)], table, flags)
 
 
-def install(steps: Sequence[Step], machine: Machine, flags: int) -> int:
+def install(steps: Sequence[Step], table: SyscallTable, flags: int) -> int:
     """Installs a filter for the system calls of this process and its children. Raises OSError."""
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in steps))
     kernel.reject_new_privileges()
-    return kernel.call(machine.seccomp, _SET_FILTER, flags, struct.pack("@HP", len(steps), ctypes.addressof(code)))
+    return kernel.call(table.seccomp, _SET_FILTER, flags, struct.pack("@HP", len(steps), ctypes.addressof(code)))
 
 
-def answer_calls(listener: int, is_own: Callable[[int], bool]) -> None:
-    """Decides about calls until this process ends. is_own: whether a program may change the process with this id."""
-    machine = find_machine()
+def handle_notifications(listener: int, is_own: Callable[[int], bool]) -> None:
+    """Handles seccomp notifications until this process exits. `is_own` tells whether the workload may change a PID."""
+    table = find_syscall_table()
     while True:
         request = bytearray(_REQUEST_BYTES)
         with suppress(FileNotFoundError):  # the process that has called was killed
             fcntl.ioctl(listener, _RECEIVE, request)
             id, _, _, number, _, _, *arguments = struct.unpack("=QIIiIQ6Q", request)
-            may = _may_call(machine, number, [argument & 0xFFFFFFFF for argument in arguments], is_own)
+            may = _may_call(table, number, [argument & 0xFFFFFFFF for argument in arguments], is_own)
             response = struct.pack("=QqiI", id, 0, *((0, _RUN_CALL) if may else (-errno.EPERM, 0)))
             fcntl.ioctl(listener, _SEND, response)
 
 
-def _may_call(machine: Machine, number: int, arguments: Sequence[int], is_own: Callable[[int], bool]) -> bool:
-    if number not in machine.groups:
+def _may_call(table: SyscallTable, number: int, arguments: Sequence[int], is_own: Callable[[int], bool]) -> bool:
+    if number not in table.groups:
         return arguments[0] == 0 or is_own(arguments[0])
-    kind = arguments[0] - machine.groups[number]
+    kind = arguments[0] - table.groups[number]
     return kind in (0, 1) and (arguments[1] == 0 or is_own(arguments[1]))

@@ -1,8 +1,8 @@
-"""Runs one program without namespaces, and leaves none of its processes behind.
+"""Supervises one workload on a node without namespaces, and leaves none of its processes behind.
 
-On Linux, descendants of the program become children of this process when their parent ends. So all of them can be killed: when
-the program ends, when this process gets SIGQUIT, and when the pipe `lifeline` is closed because the kubelet's process has ended.
-On other systems, only the program's process group can be killed.
+On Linux, this process is a subreaper and adopts the workload's orphans. So it can kill all of them: when the workload
+exits, on SIGQUIT, and when the pipe `lifeline` closes because the kubelet's process has exited. On other systems, only
+the workload's process group can be killed.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ import threading
 from typing import NoReturn
 
 from apiserver.nodes.runtimes.sandbox import kernel
-from apiserver.nodes.runtimes.sandbox.program import Allowed, Streams, close_others, run
-from apiserver.nodes.runtimes.sandbox.seccomp import answer_calls, forbid_changing_others
+from apiserver.nodes.runtimes.sandbox.launch import Allowed, LaunchFds, close_others, run
+from apiserver.nodes.runtimes.sandbox.seccomp import forbid_changing_others, handle_notifications
 
 KILL_ALL = signal.SIGQUIT
 _HANDLED = {signal.SIGCHLD, signal.SIGTERM, KILL_ALL}
 
 
 def main() -> NoReturn:
-    """Started in a session of its own.
+    """The entry point, which must run in its own session.
 
-    Arguments: the numbers of open files: lifeline, program and trouble, see Streams; an `Allowed` as JSON.
+    Its arguments are the descriptors lifeline, spec and trouble (see LaunchFds), and an `Allowed` as JSON.
     """
-    lifeline, program, trouble = map(int, sys.argv[1:4])
+    lifeline, spec, trouble = map(int, sys.argv[1:4])
     allowed = Allowed(*json.loads(sys.argv[4]))
-    kept = lifeline, program, trouble, *allowed.opened
+    kept = lifeline, spec, trouble, *allowed.opened
     close_others(*kept)
     for descriptor in kept:
         os.set_inheritable(descriptor, False)
@@ -37,15 +37,15 @@ def main() -> NoReturn:
         kernel.adopt_orphans()
         try:
             calls = forbid_changing_others()
-        except OSError as error:  # such as in a container whose manager answers system calls itself
-            problem = [error.errno, f"cannot keep it from changing other programs: {error.strerror}", ""]
+        except OSError as error:  # for example, in a container whose manager intercepts system calls
+            problem = [error.errno, f"cannot keep it from changing other processes: {error.strerror}", ""]
             os.write(trouble, json.dumps(problem).encode())
             os._exit(128)
     signal.pthread_sigmask(signal.SIG_BLOCK, _HANDLED)
     process = os.fork()
     if process == 0:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _HANDLED)
-        run(Streams(program, 0, 1, 2, trouble), {}, allowed)
+        run(LaunchFds(spec, 0, 1, 2, trouble), {}, allowed)
     for descriptor in allowed.opened:
         os.close(descriptor)
     null = os.open(os.devnull, os.O_RDWR)
@@ -54,7 +54,7 @@ def main() -> NoReturn:
     os.close(trouble)
     threading.Thread(target=_watch, args=(lifeline,), daemon=True).start()
     if sys.platform == "linux":
-        threading.Thread(target=answer_calls, args=(calls, _is_own), daemon=True).start()
+        threading.Thread(target=handle_notifications, args=(calls, _is_own), daemon=True).start()
     code = _wait(process)
     _kill_children(process)
     os._exit(code)
@@ -66,7 +66,7 @@ def _watch(lifeline: int) -> None:
 
 
 def _wait(process: int) -> int:
-    """Waits for the program, and collects adopted children. Returns the program's exit code."""
+    """Waits for the workload, reaps adopted children, and returns the workload's exit code."""
     while True:
         number = signal.sigwait(_HANDLED)
         if number == signal.SIGTERM:

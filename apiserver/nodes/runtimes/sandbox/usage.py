@@ -1,4 +1,4 @@
-"""Measures the CPU time and memory of programs and their descendants."""
+"""Measures the CPU time and memory of process trees from /proc."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class _Process(NamedTuple):
     memory_bytes: int
 
 
-def read_usage(programs: Collection[int], directory: str = "/proc") -> dict[int, tuple[int, int]]:
+def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int, tuple[int, int]]:
     """Returns (nanoseconds of CPU time, bytes of memory) by process id; {} on systems without /proc.
 
     directory: /proc of these processes.
@@ -25,21 +25,21 @@ def read_usage(programs: Collection[int], directory: str = "/proc") -> dict[int,
     This includes descendants, also ended ones for which their parent has waited. Shared memory counts for each process.
     """
     processes = _read_processes(directory)
-    found = {program: (0, 0) for program in programs if program in processes}
-    for number, top in _find_programs(processes, found):
+    found = {workload: (0, 0) for workload in workloads if workload in processes}
+    for number, top in _find_descendants(processes, found):
         time_ns, memory_bytes = found[top]
         found[top] = time_ns + processes[number].time_ns, memory_bytes + processes[number].memory_bytes
     return found
 
 
-def read_own_memory(program: int, directory: str = "/proc", written_bytes: int = 0) -> int:
+def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int = 0) -> int:
     """Returns the bytes that a process and its descendants use alone. It takes longer than `read_usage`.
 
     Memory that they share counts once. Mapped files of a disk do not count, because the kernel can drop them. written_bytes: from
     `read_written`. Programs may have mapped these files, so only the larger one of both counts.
     """
     sizes_kb = {"Pss_Anon": 0, "Pss_Shmem": 0}
-    for number, _ in _find_programs(_read_processes(directory), {program}):
+    for number, _ in _find_descendants(_read_processes(directory), {workload}):
         with suppress(OSError), open(f"{directory}/{number}/smaps_rollup") as file:
             for line in file:
                 name = line.partition(":")[0]
@@ -48,12 +48,12 @@ def read_own_memory(program: int, directory: str = "/proc", written_bytes: int =
     return (sizes_kb["Pss_Anon"] << 10) + max(sizes_kb["Pss_Shmem"] << 10, written_bytes)
 
 
-def read_written(program: int, directory: str) -> int:
+def read_written(workload: int, directory: str) -> int:
     """Returns the bytes of the files that a container has written outside of its volumes: they are in memory.
 
     0 for programs that see the machine's own files.
     """
-    root = f"{directory}/{program}/root"
+    root = f"{directory}/{workload}/root"
     with suppress(OSError):  # it has ended
         if os.stat(root).st_dev != os.stat("/").st_dev:
             used = os.statvfs(root)
@@ -61,13 +61,13 @@ def read_written(program: int, directory: str) -> int:
     return 0
 
 
-def _find_programs(processes: Mapping[int, _Process], programs: Collection[int]) -> Iterator[tuple[int, int]]:
+def _find_descendants(processes: Mapping[int, _Process], workloads: Collection[int]) -> Iterator[tuple[int, int]]:
     """Yields each process of the programs, with the program that it belongs to."""
     for number in processes:
         top = number
-        while top not in programs and top in processes:
+        while top not in workloads and top in processes:
             top = processes[top].parent
-        if top in programs and top in processes:
+        if top in workloads and top in processes:
             yield number, top
 
 

@@ -13,7 +13,7 @@ from apiserver.client import Client, LoopClock, Object, resource_name
 from apiserver.errors import ignoring
 from apiserver.nodes.devices.sockets import DriverSocket, serve
 from kvcluster import pb
-from kvcluster.wire import SERVER_STREAM, UNARY, Method, ServiceCall, codes
+from kvcluster.wire import SERVER_STREAM, UNARY, RpcMethod, ServiceCall, codes
 from tests.waiting import WAIT_S
 
 DRIVER = "gpu.example.com"
@@ -21,7 +21,7 @@ HEALTH = "v1beta1.DRAResourceHealth"
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 
 
-def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes, Method]:
+def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes, RpcMethod]:
     """The service that the kubelet asks for a driver. statuses: gets the kubelet's answers."""
 
     def notify(call: ServiceCall, payload: bytes) -> None:
@@ -30,10 +30,10 @@ def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes
         call.reply(b"")
 
     return {
-        b"/pluginregistration.Registration/GetInfo": Method(
+        b"/pluginregistration.Registration/GetInfo": RpcMethod(
             UNARY, lambda call, payload: call.reply(info.SerializeToString())
         ),
-        b"/pluginregistration.Registration/NotifyRegistrationStatus": Method(UNARY, notify),
+        b"/pluginregistration.Registration/NotifyRegistrationStatus": RpcMethod(UNARY, notify),
     }
 
 
@@ -61,9 +61,9 @@ class ClaimDriver:
     async def start(self) -> None:
         package = f"k8s.io.kubelet.pkg.apis.dra.{self._version.partition('.')[0]}.DRAPlugin"
         driver = {
-            f"/{package}/NodePrepareResources".encode(): Method(UNARY, self._prepare),
-            f"/{package}/NodeUnprepareResources".encode(): Method(UNARY, self._unprepare),
-            f"/{HEALTH}/NodeWatchResources".encode(): Method(SERVER_STREAM, self._watch_health),
+            f"/{package}/NodePrepareResources".encode(): RpcMethod(UNARY, self._prepare),
+            f"/{package}/NodeUnprepareResources".encode(): RpcMethod(UNARY, self._unprepare),
+            f"/{HEALTH}/NodeWatchResources".encode(): RpcMethod(SERVER_STREAM, self._watch_health),
         }
         endpoint = f"/var/lib/kubelet/plugins/{self._socket}"  # as most drivers do, in a pod with this directory
         versions = [self._version, HEALTH]
@@ -93,14 +93,14 @@ class ClaimDriver:
             device = pb.PreparedDevice(request_names=["gpu"], pool_name="n1", device_name="gpu-0", cdi_device_ids=[id])
             return pb.PreparedClaim(devices=[device])
 
-        self._answer(call, "prepare", payload, pb.PreparedClaims, pb.PreparedClaim, devices)
+        self._respond(call, "prepare", payload, pb.PreparedClaims, pb.PreparedClaim, devices)
 
     def _unprepare(self, call: ServiceCall, payload: bytes) -> None:
-        self._answer(
+        self._respond(
             call, "unprepare", payload, pb.UnpreparedClaims, pb.UnpreparedClaim, lambda claim: pb.UnpreparedClaim()
         )
 
-    def _answer(
+    def _respond(
         self, call: ServiceCall, verb: str, payload: bytes, answer: Any, result: Any, make: Callable[..., Any]
     ) -> None:
         claims = pb.ClaimsRequest.FromString(payload).claims
@@ -190,13 +190,13 @@ class DevicePlugin:
         path = self._directory.parent / "plugins_registry" / "disk.sock"
         await self._stack.enter_async_context(serve(path, methods))
 
-    def _methods(self) -> dict[bytes, Method]:
+    def _methods(self) -> dict[bytes, RpcMethod]:
         methods = {
-            "GetDevicePluginOptions": Method(UNARY, self._get_options),
-            "ListAndWatch": Method(SERVER_STREAM, self._watch),
-            "Allocate": Method(UNARY, self._allocate),
-            "PreStartContainer": Method(UNARY, self._pre_start),
-            "GetPreferredAllocation": Method(UNARY, self._prefer),
+            "GetDevicePluginOptions": RpcMethod(UNARY, self._get_options),
+            "ListAndWatch": RpcMethod(SERVER_STREAM, self._watch),
+            "Allocate": RpcMethod(UNARY, self._allocate),
+            "PreStartContainer": RpcMethod(UNARY, self._pre_start),
+            "GetPreferredAllocation": RpcMethod(UNARY, self._prefer),
         }
         return {f"/v1beta1.DevicePlugin/{name}".encode(): method for name, method in methods.items()}
 

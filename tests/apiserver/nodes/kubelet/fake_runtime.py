@@ -12,10 +12,10 @@ from apiserver.nodes.runtimes import (
     Image,
     Limits,
     PullSecret,
+    ResourceUsage,
     RuntimeFailure,
     Sandbox,
     SandboxConfig,
-    Usage,
 )
 from kvcluster.process.private_dir import remove_dir
 
@@ -208,5 +208,7 @@ class FakeRuntime:
             raise ConnectionRefusedError(111, "Connection refused")
         return await asyncio.open_connection("127.0.0.1", self.ports[port])
 
-    async def stats(self) -> dict[str, Usage]:
-        return {id: Usage(1, self.used_bytes) for id, each in self.containers.items() if each.state == "running"}
+    async def stats(self) -> dict[str, ResourceUsage]:
+        return {
+            id: ResourceUsage(1, self.used_bytes) for id, each in self.containers.items() if each.state == "running"
+        }

@@ -10,8 +10,8 @@ import grpc
 import pytest
 
 from apiserver.client import LoopClock, Object
-from apiserver.nodes.kubelet.handlers import Target, run_handler
-from apiserver.nodes.pods.actions import Failure
+from apiserver.nodes.kubelet.handlers import HandlerTarget, run_handler
+from apiserver.nodes.pods.actions import ActionFailure
 from tests.apiserver.nodes.kubelet.fake_runtime import FakeRuntime
 from tests.clocks import ManualTimerClock
 
@@ -19,12 +19,12 @@ CONTAINER = {"name": "web", "ports": [{"name": "http", "containerPort": 80}]}
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
-def target(**ports: int) -> Target:
+def target(**ports: int) -> HandlerTarget:
     """A container in a fake runtime. p80=PORT: port 80 of its pod leads to PORT of this machine."""
     runtime = FakeRuntime(ManualTimerClock())
     runtime.ports = {int(name[1:]): port for name, port in ports.items()}
     runtime.outputs = {"ok": ("", 0), "bad": ("no tables", 2)}
-    return Target(runtime, "s1", "10.1.0.2", "c1", CONTAINER, LoopClock())
+    return HandlerTarget(runtime, "s1", "10.1.0.2", "c1", CONTAINER, LoopClock())
 
 
 @asynccontextmanager
@@ -51,11 +51,11 @@ def respond_with(status: str, requests: list[bytes]) -> Serve:
     [
         ("HTTP/1.1 200 OK", None),
         ("HTTP/1.1 302 Found", None),
-        ("HTTP/1.1 503 Busy", Failure("", "HTTP probe failed with statuscode: 503")),
-        ("hello", Failure("", 'Get "http://10.1.0.2:80/live": malformed HTTP response "hello"')),
+        ("HTTP/1.1 503 Busy", ActionFailure("", "HTTP probe failed with statuscode: 503")),
+        ("hello", ActionFailure("", 'Get "http://10.1.0.2:80/live": malformed HTTP response "hello"')),
     ],
 )
-async def test_an_http_probe_succeeds_with_a_status_below_400(status: str, failure: Failure | None):
+async def test_an_http_probe_succeeds_with_a_status_below_400(status: str, failure: ActionFailure | None):
     requests: list[bytes] = []
     async with serving(respond_with(status, requests)) as port:
         header = {"name": "user-agent", "value": "test"}
@@ -75,7 +75,7 @@ async def test_an_http_probe_succeeds_with_a_status_below_400(status: str, failu
     ],
 )
 async def test_the_message_of_a_failed_probe(handler: Object, message: str):
-    assert await run_handler(target(), handler, 60) == Failure("", message)
+    assert await run_handler(target(), handler, 60) == ActionFailure("", message)
 
 
 async def test_tcp_and_command_probes_succeed():
@@ -92,13 +92,13 @@ async def test_a_probe_fails_if_the_server_does_not_respond_in_time():
     async with serving(ignore_request) as port:
         failure = await run_handler(target(p80=port), {"httpGet": {"port": 80}}, 0.01)
     text = 'Get "http://10.1.0.2:80/": context deadline exceeded (Client.Timeout exceeded while awaiting headers)'
-    assert failure == Failure("", text)
+    assert failure == ActionFailure("", text)
 
 
 async def test_a_probe_of_an_unknown_port_cannot_be_run():
     """Its failure has the reason Error, so the state of the container is unknown."""
     failure = await run_handler(target(), {"httpGet": {"port": "metrics"}}, 60)
-    assert failure == Failure("Error", "couldn't find port: metrics in container web")
+    assert failure == ActionFailure("Error", "couldn't find port: metrics in container web")
 
 
 UNKNOWN = "error: health rpc probe failed: unknown service"
@@ -108,12 +108,12 @@ UNKNOWN = "error: health rpc probe failed: unknown service"
     ("service", "failure"),
     [
         ("", None),
-        ("pay", Failure("", 'service unhealthy (responded with "NOT_SERVING")')),
-        ("long" * 50, Failure("", 'service unhealthy (responded with "NOT_SERVING")')),
-        ("nope", Failure("", UNKNOWN)),
+        ("pay", ActionFailure("", 'service unhealthy (responded with "NOT_SERVING")')),
+        ("long" * 50, ActionFailure("", 'service unhealthy (responded with "NOT_SERVING")')),
+        ("nope", ActionFailure("", UNKNOWN)),
     ],
 )
-async def test_a_grpc_probe_asks_the_health_service(service: str, failure: Failure | None):
+async def test_a_grpc_probe_asks_the_health_service(service: str, failure: ActionFailure | None):
     async def check(request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         if request == b"\x0a\x04nope":
             await context.abort(grpc.StatusCode.NOT_FOUND, "unknown service")
@@ -138,5 +138,5 @@ async def test_a_hook_can_be_a_pause_in_the_time_of_the_cluster():
     hooks = [asyncio.create_task(run_handler(paused, {"sleep": {"seconds": s}}, 60, is_hook=True)) for s in (30, 3600)]
     await asyncio.sleep(0)
     clock.advance(60)
-    failure = Failure("", "the pause is longer than the time for the hook")
+    failure = ActionFailure("", "the pause is longer than the time for the hook")
     assert await asyncio.gather(*hooks) == [None, failure]

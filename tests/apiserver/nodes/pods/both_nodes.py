@@ -16,7 +16,7 @@ from typing import NamedTuple
 from apiserver.client import Client, Object
 from apiserver.config import ApiServerConfig
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
-from apiserver.nodes.pods import Action
+from apiserver.nodes.pods import PodAction
 from apiserver.nodes.runtimes import PullSecret, RuntimeFailure
 from apiserver.nodes.runtimes.node_network import NodeNamespace, open_namespace
 from apiserver.nodes.runtimes.process import ProcessRuntime
@@ -52,7 +52,7 @@ class Life(NamedTuple):
     metadata: Object = {}
 
 
-class Programs(ProcessRuntime):
+class ScriptedRuntime(ProcessRuntime):
     """Programs of this machine whose grace periods pass on the clock of the test. Images exist as on simulated nodes.
 
     stubborn: the containers that have got TERM, and may ignore it until they are killed.
@@ -82,7 +82,7 @@ class Programs(ProcessRuntime):
 class BothNodes:
     """client: for both namespaces."""
 
-    def __init__(self, client: Client, kubelet: Kubelet, runtime: Programs, clock: VirtualClock) -> None:
+    def __init__(self, client: Client, kubelet: Kubelet, runtime: ScriptedRuntime, clock: VirtualClock) -> None:
         self.client = client
         self._kubelet, self._runtime, self._clock = kubelet, runtime, clock
         self._began_s = clock.monotonic_s()
@@ -140,7 +140,7 @@ class BothNodes:
                 if life.is_running and ENDLESS not in _text(life.spec):
                     yield pod["metadata"]["name"], life.name
 
-    def _takes_time(self, action: Action, pod: Object) -> bool:
+    def _takes_time(self, action: PodAction, pod: Object) -> bool:
         containers = {each["name"]: each for field in _CONTAINERS for each in pod["spec"].get(field) or ()}
         if action.verb == "hook":
             return "sleep" in containers[action.name]["lifecycle"][action.detail]
@@ -191,7 +191,7 @@ async def open_nodes(clock: VirtualClock, directory: Path) -> AsyncIterator[Both
     async with AsyncExitStack() as stack:
         network = await open_namespace()
         stack.push_async_callback(network.close)
-        runtime = Programs(network, clock)
+        runtime = ScriptedRuntime(network, clock)
         stack.push_async_callback(runtime.close)
         for image in IMAGES:
             await runtime.pull_image(image)

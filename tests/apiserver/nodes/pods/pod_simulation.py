@@ -7,21 +7,21 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.pods.actions import Action, Failure
+from apiserver.nodes.pods.actions import ActionFailure, PodAction
 from apiserver.nodes.pods.container_life import RESOURCES
 from apiserver.nodes.pods.pod_machine import PodMachine
-from apiserver.nodes.pods.pod_report import Host, build_status
+from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.runtimes import Container, Sandbox
 
 START_S = 1_700_000_000.0
 
 
-class Program(NamedTuple):
+class Behavior(NamedTuple):
     """What a container does.
 
     runs_s: how long it runs; None: until it is stopped. stops_s: how long it continues after TERM. hook_s: the time of its hooks.
     probes: returns whether a probe succeeds, for its kind and the seconds since the container's start.
-    fails: returns the Failure of an action or None, for its verb and attempt.
+    fails: returns the ActionFailure of an action or None, for its verb and attempt.
     """
 
     runs_s: float | None = None
@@ -29,21 +29,21 @@ class Program(NamedTuple):
     stops_s: float = 0.0
     probes: Callable[[str, float], bool] = lambda kind, age_s: True
     hook_s: float = 0.0
-    fails: Callable[[str, int], Failure | None] = lambda verb, attempt: None
+    fails: Callable[[str, int], ActionFailure | None] = lambda verb, attempt: None
 
 
 class PodSimulation:
-    """Carries out each action at once, unless the Program of its container says otherwise.
+    """Carries out each action at once, unless the Behavior of its container says otherwise.
 
     done: all actions so far, with their times. killed: containers that did not end in time, with the times of their KILL.
     """
 
-    def __init__(self, pod: Object, **programs: Program) -> None:
+    def __init__(self, pod: Object, **behaviors: Behavior) -> None:
         self.now_s = START_S
-        self.programs = programs
+        self.behaviors = behaviors
         self.sandboxes: list[Sandbox] = []
         self.containers: dict[str, Container] = {}
-        self.done: list[tuple[float, Action]] = []
+        self.done: list[tuple[float, PodAction]] = []
         self.killed: list[tuple[str, float]] = []
         self.is_removed = False
         self._later: list[tuple[float, Callable[[], None]]] = []
@@ -54,7 +54,7 @@ class PodSimulation:
 
     @property
     def status(self) -> Object:
-        return build_status(self.machine, Host("10.0.0.1", "fake"), self.now_s)
+        return build_status(self.machine, HostInfo("10.0.0.1", "fake"), self.now_s)
 
     def verbs(self, *verbs: str) -> list[str]:
         """The actions with these verbs so far, such as "start web"."""
@@ -132,9 +132,9 @@ class PodSimulation:
 
     # ---- the runtime
 
-    def _carry_out(self, action: Action) -> None:
-        program = self.programs.get(action.name, Program())
-        failure = program.fails(action.verb, action.attempt)
+    def _carry_out(self, action: PodAction) -> None:
+        behavior = self.behaviors.get(action.name, Behavior())
+        failure = behavior.fails(action.verb, action.attempt)
         if failure is not None:
             self._finish(action, failure)
         elif action.verb == "run_sandbox":
@@ -153,21 +153,21 @@ class PodSimulation:
                 id, sandbox.id, action.name, action.attempt, "running", started_s=self.now_s,
                 annotations={RESOURCES: json.dumps(resources)},
             )  # fmt: skip
-            if program.runs_s is not None:
-                self._after(program.runs_s, lambda: self.exit(id, program.exit_code))
+            if behavior.runs_s is not None:
+                self._after(behavior.runs_s, lambda: self.exit(id, behavior.exit_code))
             self._finish(action)
         elif action.verb == "stop":
-            if program.stops_s < action.time_s:
-                self._after(program.stops_s, lambda: self.exit(action.id, 143))
+            if behavior.stops_s < action.time_s:
+                self._after(behavior.stops_s, lambda: self.exit(action.id, 143))
             else:
                 self._after(action.time_s, lambda: self._kill(action.id))
             self._finish(action)
         elif action.verb == "probe":
             age_s = self.now_s - self.containers[action.id].started_s
-            is_well = program.probes(action.detail, age_s)
-            self._finish(action, None if is_well else Failure("", "HTTP probe failed with statuscode: 500"))
+            is_well = behavior.probes(action.detail, age_s)
+            self._finish(action, None if is_well else ActionFailure("", "HTTP probe failed with statuscode: 500"))
         elif action.verb == "hook":
-            self._after(program.hook_s, lambda: self._finish(action))
+            self._after(behavior.hook_s, lambda: self._finish(action))
         elif action.verb == "remove_container":
             del self.containers[action.id]
             self._finish(action)
@@ -175,7 +175,7 @@ class PodSimulation:
             self.is_removed = self.is_removed or action.verb == "remove_pod"
             self._finish(action, "image-1" if action.verb == "pull" else None)
 
-    def _finish(self, action: Action, result: Failure | str | None = None) -> None:
+    def _finish(self, action: PodAction, result: ActionFailure | str | None = None) -> None:
         self._show_containers()
         self.machine.finish(action, self.now_s, result)
 

@@ -12,14 +12,14 @@ from apiserver.nodes.kubelet.configs import ClusterDns, dns_config, hosts_file, 
 from apiserver.nodes.kubelet.images import pull_policy, pull_secrets
 from apiserver.nodes.pods import check_user, expand_sub_path
 from apiserver.nodes.pods.environment import build_environment, expand, service_variables
-from apiserver.nodes.pods.pod_fields import PodFacts, field_text
-from apiserver.nodes.runtimes import DnsConfig, Profile, PullSecret, RuntimeFailure
+from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_text
+from apiserver.nodes.runtimes import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
 
 POD: Object = {
     "metadata": {"name": "shop-0", "namespace": "prod", "uid": "u1", "labels": {"app": "shop", "a": 'say "hi"\n'}},
     "spec": {"nodeName": "n1", "serviceAccountName": "seller", "containers": [{"name": "web"}]},
 }
-FACTS = PodFacts(POD, "10.1.0.2", "192.0.2.1", {"cpu": "4", "memory": "8Gi"})
+FACTS = DownwardApiSource(POD, "10.1.0.2", "192.0.2.1", {"cpu": "4", "memory": "8Gi"})
 OBJECTS = {
     ("configmaps", "prod", "settings"): {"data": {"mode": "fast", "size": "3"}},
     ("secrets", "prod", "key"): {"data": {"word": b64encode(b"sesame").decode()}},
@@ -191,7 +191,7 @@ def test_containers_with_small_requests_are_killed_first(qos_class: str, memory:
 def test_profiles_and_unmasked_kernel_files_reach_the_runtime():
     """Without a profile, a kubelet asks for none of seccomp, and for the default of AppArmor."""
     default = security_of(POD, {})
-    assert (default.seccomp, default.apparmor) == (Profile("Unconfined"), None)
+    assert (default.seccomp, default.apparmor) == (SecurityProfile("Unconfined"), None)
     assert "/proc/sys" in default.read_only_paths and "/proc/kcore" in default.masked_paths
     pod = {**POD, "spec": {"securityContext": {"seccompProfile": {"type": "RuntimeDefault"}}}}
     context = {
@@ -199,10 +199,13 @@ def test_profiles_and_unmasked_kernel_files_reach_the_runtime():
         "appArmorProfile": {"type": "Localhost", "localhostProfile": "web"},
     }
     security = security_of(pod, {"securityContext": context})
-    assert (security.seccomp, security.apparmor) == (Profile("RuntimeDefault"), Profile("Localhost", "web"))
+    assert (security.seccomp, security.apparmor) == (
+        SecurityProfile("RuntimeDefault"),
+        SecurityProfile("Localhost", "web"),
+    )
     assert (security.read_only_paths, security.masked_paths) == ((), ())
     own = {"seccompProfile": {"type": "Localhost", "localhostProfile": "audit.json"}}
-    expected = Profile("Localhost", "/var/lib/kubelet/seccomp/audit.json")
+    expected = SecurityProfile("Localhost", "/var/lib/kubelet/seccomp/audit.json")
     assert security_of(pod, {"securityContext": own}).seccomp == expected
 
 

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from apiserver.nodes.kubelet.configs import limits_of
-from apiserver.nodes.pods.actions import Failure
+from apiserver.nodes.pods.actions import ActionFailure
 from apiserver.nodes.runtimes import Limits
-from tests.apiserver.nodes.pods.pod_simulation import START_S, PodSimulation, Program, pod
+from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, pod
 
 PROBE = {"periodSeconds": 10, "failureThreshold": 3}
 
@@ -22,14 +22,14 @@ def container(name: str, **spec: object) -> dict:
 
 # The state of a pod after 13 seconds, by its restart policy, and what its container does ------------------------------
 
-RUNS = Program()
-SUCCEEDS = Program(runs_s=5)
-FAILS = Program(runs_s=5, exit_code=3)
-HANGS = Program(probes=lambda kind, age_s: kind != "liveness")
-NOT_READY = Program(probes=lambda kind, age_s: kind != "readiness")
-NEVER_STARTS = Program(probes=lambda kind, age_s: kind != "startup")
-NO_PROGRAM = Program(fails=lambda verb, attempt: Failure("", "no such file") if verb == "start" else None)
-NO_IMAGE = Program(fails=lambda verb, attempt: Failure("ErrImagePull", "not found") if verb == "pull" else None)
+RUNS = Behavior()
+SUCCEEDS = Behavior(runs_s=5)
+FAILS = Behavior(runs_s=5, exit_code=3)
+HANGS = Behavior(probes=lambda kind, age_s: kind != "liveness")
+NOT_READY = Behavior(probes=lambda kind, age_s: kind != "readiness")
+NEVER_STARTS = Behavior(probes=lambda kind, age_s: kind != "startup")
+NO_BINARY = Behavior(fails=lambda verb, attempt: ActionFailure("", "no such file") if verb == "start" else None)
+NO_IMAGE = Behavior(fails=lambda verb, attempt: ActionFailure("ErrImagePull", "not found") if verb == "pull" else None)
 
 STATES = [
     # policy, program, probe, phase, state, ready, restarts
@@ -50,17 +50,17 @@ STATES = [
     ("Always", RUNS, "startup", "Running", "running", True, 0),
     ("Always", NEVER_STARTS, "startup", "Running", "waiting: CrashLoopBackOff", False, 1),
     ("Never", NEVER_STARTS, "startup", "Failed", "terminated: Error", False, 0),
-    ("Always", NO_PROGRAM, None, "Pending", "waiting: RunContainerError", False, 0),
-    ("Never", NO_PROGRAM, None, "Pending", "waiting: RunContainerError", False, 0),
+    ("Always", NO_BINARY, None, "Pending", "waiting: RunContainerError", False, 0),
+    ("Never", NO_BINARY, None, "Pending", "waiting: RunContainerError", False, 0),
     ("Always", NO_IMAGE, None, "Pending", "waiting: ImagePullBackOff", False, 0),
     ("Never", NO_IMAGE, None, "Pending", "waiting: ImagePullBackOff", False, 0),
 ]
 
 
-@pytest.mark.parametrize(("policy", "program", "probe", "phase", "state", "is_ready", "restarts"), STATES)
-def test_the_restart_policy_determines_what_follows(policy, program, probe, phase, state, is_ready, restarts):
+@pytest.mark.parametrize(("policy", "behavior", "probe", "phase", "state", "is_ready", "restarts"), STATES)
+def test_the_restart_policy_determines_what_follows(policy, behavior, probe, phase, state, is_ready, restarts):
     web = container("web", **({f"{probe}Probe": {"periodSeconds": 2, "failureThreshold": 2}} if probe else {}))
-    sim = PodSimulation(pod(web, restartPolicy=policy), web=program)
+    sim = PodSimulation(pod(web, restartPolicy=policy), web=behavior)
     sim.advance(13)
     status = sim.status
     assert (status["phase"], sim.state("web")) == (phase, state)
@@ -75,8 +75,8 @@ def test_the_restart_policy_determines_what_follows(policy, program, probe, phas
 
 def test_init_containers_run_one_by_one_before_the_others():
     inits = [container("one"), container("two")]
-    programs = {"one": Program(runs_s=3), "two": Program(runs_s=4)}
-    sim = PodSimulation(pod(container("web"), container("log"), initContainers=inits), **programs)
+    behaviors = {"one": Behavior(runs_s=3), "two": Behavior(runs_s=4)}
+    sim = PodSimulation(pod(container("web"), container("log"), initContainers=inits), **behaviors)
     assert (sim.state("one"), sim.state("two"), sim.state("web")) == (
         "running", "waiting: PodInitializing", "waiting: PodInitializing"
     )  # fmt: skip
@@ -89,7 +89,7 @@ def test_init_containers_run_one_by_one_before_the_others():
 
 
 def test_a_failed_init_container_is_repeated_or_fails_the_pod():
-    fails_once = Program(runs_s=1, exit_code=1)
+    fails_once = Behavior(runs_s=1, exit_code=1)
     sim = PodSimulation(pod(initContainers=[container("one")], restartPolicy="Never"), one=fails_once)
     sim.advance(5)
     assert (sim.status["phase"], sim.times("start", "web")) == ("Failed", [])
@@ -100,8 +100,8 @@ def test_a_failed_init_container_is_repeated_or_fails_the_pod():
 
 def test_a_sidecar_starts_before_the_others_and_stops_after_them():
     sidecars = [container(name, restartPolicy="Always", startupProbe={"periodSeconds": 1}) for name in ("mesh", "log")]
-    slow = Program(probes=lambda kind, age_s: age_s >= 2)
-    sim = PodSimulation(pod(initContainers=sidecars), mesh=slow, log=slow, web=Program(stops_s=5))
+    slow = Behavior(probes=lambda kind, age_s: age_s >= 2)
+    sim = PodSimulation(pod(initContainers=sidecars), mesh=slow, log=slow, web=Behavior(stops_s=5))
     sim.advance(10)
     assert [sim.times("start", name) for name in ("mesh", "log", "web")] == [[0.0], [2.0], [4.0]]
     sim.delete()
@@ -113,21 +113,21 @@ def test_a_sidecar_starts_before_the_others_and_stops_after_them():
 
 def test_a_pod_succeeds_although_its_sidecar_still_runs():
     sidecar = container("mesh", restartPolicy="Always")
-    sim = PodSimulation(pod(initContainers=[sidecar], restartPolicy="Never"), web=Program(runs_s=3))
+    sim = PodSimulation(pod(initContainers=[sidecar], restartPolicy="Never"), web=Behavior(runs_s=3))
     sim.advance(5)
     assert (sim.status["phase"], sim.running) == ("Succeeded", set())
     assert sim.verbs("stop", "stop_sandbox", "remove_pod") == ["stop mesh", "stop_sandbox sandbox-0"]
 
 
 def test_a_sidecar_that_ends_is_restarted():
-    sim = PodSimulation(pod(initContainers=[container("mesh", restartPolicy="Always")]), mesh=Program(runs_s=2))
+    sim = PodSimulation(pod(initContainers=[container("mesh", restartPolicy="Always")]), mesh=Behavior(runs_s=2))
     sim.advance(3)
     assert sim.times("start", "mesh") == [0.0, 2.0]
     assert sim.times("start", "web") == [0.0]
 
 
 def test_an_ephemeral_container_is_never_restarted():
-    sim = PodSimulation(pod(), debug=Program(runs_s=1, exit_code=1))
+    sim = PodSimulation(pod(), debug=Behavior(runs_s=1, exit_code=1))
     spec = {**sim.machine.pod["spec"], "ephemeralContainers": [container("debug")]}
     sim.machine.update({**sim.machine.pod, "spec": spec})
     sim.advance(0)
@@ -142,7 +142,7 @@ def test_an_ephemeral_container_is_never_restarted():
 
 def test_a_pod_is_reported_running_after_the_post_start_hook():
     web = container("web", lifecycle={"postStart": {"exec": {"command": ["true"]}}}, readinessProbe=PROBE)
-    sim = PodSimulation(pod(web), web=Program(hook_s=3))
+    sim = PodSimulation(pod(web), web=Behavior(hook_s=3))
     assert (sim.status["phase"], sim.state("web"), sim.verbs("probe")) == ("Pending", "waiting: ContainerCreating", [])
     sim.advance(3)
     assert (sim.status["phase"], sim.state("web"), sim.verbs("probe")) == ("Running", "running", ["probe web"])
@@ -151,7 +151,7 @@ def test_a_pod_is_reported_running_after_the_post_start_hook():
 def test_a_failed_post_start_hook_restarts_the_container():
     web = container("web", lifecycle={"postStart": {"exec": {"command": ["false"]}}})
     sim = PodSimulation(
-        pod(web), web=Program(fails=lambda verb, attempt: Failure("", "exit 1") if verb == "hook" else None)
+        pod(web), web=Behavior(fails=lambda verb, attempt: ActionFailure("", "exit 1") if verb == "hook" else None)
     )
     sim.advance(1)
     assert sim.times("start", "web") == [0.0, 0.0]
@@ -167,7 +167,7 @@ def test_a_failed_post_start_hook_restarts_the_container():
 )
 def test_the_pre_stop_hook_counts_towards_the_grace_period(hook_s: float, term_s: float, grace_s: float):
     web = container("web", lifecycle={"preStop": {"exec": {"command": ["sleep"]}}})
-    sim = PodSimulation(pod(web), web=Program(hook_s=hook_s, stops_s=1000))
+    sim = PodSimulation(pod(web), web=Behavior(hook_s=hook_s, stops_s=1000))
     sim.delete(grace_s=30)
     sim.advance(200)
     stop = next(action for _, action in sim.done if action.verb == "stop")
@@ -176,7 +176,7 @@ def test_the_pre_stop_hook_counts_towards_the_grace_period(hook_s: float, term_s
 
 
 def test_a_second_deletion_shortens_the_grace_period():
-    sim = PodSimulation(pod(), web=Program(stops_s=1000))
+    sim = PodSimulation(pod(), web=Behavior(stops_s=1000))
     sim.delete(grace_s=100)
     sim.advance(10)
     sim.delete(grace_s=5)
@@ -199,11 +199,11 @@ def test_extra_probes_after_the_start_detect_readiness_early():
         return age_s >= 0.5
 
     web = container("web", readinessProbe=PROBE)
-    sim = PodSimulation(pod(web), web=Program(probes=is_well))
+    sim = PodSimulation(pod(web), web=Behavior(probes=is_well))
     sim.advance(1)
     assert sim.status["containerStatuses"][0]["ready"]
     assert sim.events == ["Unhealthy: Readiness probe failed: HTTP probe failed with statuscode: 500"]
-    sim = PodSimulation(pod(container("web", startupProbe=PROBE)), web=Program(probes=lambda kind, age_s: False))
+    sim = PodSimulation(pod(container("web", startupProbe=PROBE)), web=Behavior(probes=lambda kind, age_s: False))
     sim.advance(25)
     assert sim.times("stop", "web") == [20.0]  # after the third regular failure
 
@@ -214,7 +214,7 @@ def test_extra_probes_after_the_start_detect_readiness_early():
 def test_a_restarted_kubelet_continues_with_its_pods():
     """No container is started or stopped, and the pod does not become unready."""
     web = container("web", readinessProbe=PROBE, startupProbe=PROBE)
-    sim = PodSimulation(pod(web, initContainers=[container("one")]), one=Program(runs_s=1))
+    sim = PodSimulation(pod(web, initContainers=[container("one")]), one=Behavior(runs_s=1))
     sim.advance(100)
     before = sim.status
     sim.restart_kubelet()
@@ -225,7 +225,7 @@ def test_a_restarted_kubelet_continues_with_its_pods():
 
 @pytest.mark.parametrize(("policy", "phase", "restarts"), [("Always", "Running", 1), ("Never", "Failed", 0)])
 def test_a_pod_whose_containers_are_lost_starts_again(policy: str, phase: str, restarts: int):
-    sim = PodSimulation(pod(initContainers=[container("one")], restartPolicy=policy), one=Program(runs_s=1))
+    sim = PodSimulation(pod(initContainers=[container("one")], restartPolicy=policy), one=Behavior(runs_s=1))
     sim.advance(5)
     sim.lose_containers()
     sim.advance(5)
@@ -236,7 +236,7 @@ def test_a_pod_whose_containers_are_lost_starts_again(policy: str, phase: str, r
 
 
 def test_a_dead_sandbox_is_replaced_and_init_containers_run_again():
-    sim = PodSimulation(pod(initContainers=[container("one")]), one=Program(runs_s=1))
+    sim = PodSimulation(pod(initContainers=[container("one")]), one=Behavior(runs_s=1))
     sim.advance(5)
     sim.sandboxes = [sim.sandboxes[0]._replace(is_ready=False)]
     for id in list(sim.containers):
@@ -248,8 +248,8 @@ def test_a_dead_sandbox_is_replaced_and_init_containers_run_again():
 
 
 def test_a_volume_that_cannot_be_mounted_is_tried_again():
-    broken = Failure("FailedMount", 'MountVolume.SetUp failed for volume "c" : configmap "c" not found')
-    sim = PodSimulation(pod(), **{"": Program(fails=lambda verb, attempt: broken if verb == "mount" else None)})
+    broken = ActionFailure("FailedMount", 'MountVolume.SetUp failed for volume "c" : configmap "c" not found')
+    sim = PodSimulation(pod(), **{"": Behavior(fails=lambda verb, attempt: broken if verb == "mount" else None)})
     sim.advance(4)
     assert sim.times("mount", "") == [0.0, 0.5, 1.5, 3.5]
     assert (sim.state("web"), sim.events[0]) == ("waiting: ContainerCreating", f"FailedMount: {broken.message}")
@@ -257,15 +257,15 @@ def test_a_volume_that_cannot_be_mounted_is_tried_again():
 
 # Properties -----------------------------------------------------------------------------------------------------------
 
-PROGRAMS = st.builds(
-    Program,
+BEHAVIORS = st.builds(
+    Behavior,
     runs_s=st.none() | st.sampled_from([0.0, 1.0, 20.0, 700.0]),
     exit_code=st.sampled_from([0, 1]),
     stops_s=st.sampled_from([0.0, 3.0, 50.0]),
     hook_s=st.sampled_from([0.0, 4.0, 100.0]),
     probes=st.sampled_from([lambda kind, age_s: True, lambda kind, age_s: age_s < 15, lambda kind, age_s: age_s > 5]),
     fails=st.sampled_from(
-        [lambda verb, attempt: None, lambda verb, attempt: Failure("", "no") if verb == "pull" else None]
+        [lambda verb, attempt: None, lambda verb, attempt: ActionFailure("", "no") if verb == "pull" else None]
     ),
 )
 HOOKS = {"preStop": {"exec": {"command": ["x"]}}, "postStart": {"exec": {"command": ["x"]}}}
@@ -283,11 +283,11 @@ EXTRAS = st.fixed_dictionaries(
 @settings(deadline=None, max_examples=150)
 @given(data=st.data())
 def test_a_deleted_pod_ends_within_its_grace_period(data: st.DataObject):
-    programs = {name: data.draw(PROGRAMS) for name in ("one", "mesh", "web", "log")}
+    behaviors = {name: data.draw(BEHAVIORS) for name in ("one", "mesh", "web", "log")}
     inits = [container("one"), container("mesh", restartPolicy="Always", **data.draw(EXTRAS))]
     main = [container(name, **data.draw(EXTRAS)) for name in ("web", "log")]
     policy = data.draw(st.sampled_from(["Always", "OnFailure", "Never"]))
-    sim = PodSimulation(pod(*main, initContainers=inits, restartPolicy=policy), **programs)
+    sim = PodSimulation(pod(*main, initContainers=inits, restartPolicy=policy), **behaviors)
     sim.advance(data.draw(st.sampled_from([0, 3, 30, 1000])))
     grace_s = data.draw(st.sampled_from([0, 1, 30]))
     deleted_s = sim.now_s - START_S
@@ -350,7 +350,7 @@ def rule(action: str, *codes: int, operator: str = "In") -> dict:
 def test_a_container_can_have_its_own_restart_policy_and_rules(own, exit_code, is_restarted):
     sim = PodSimulation(
         pod(container("web", **own), container("other"), restartPolicy="Never"),
-        web=Program(runs_s=5, exit_code=exit_code),
+        web=Behavior(runs_s=5, exit_code=exit_code),
     )
     sim.advance(6)
     assert sim.verbs("start") == ["start web", "start other"] + ["start web"] * is_restarted
@@ -361,8 +361,8 @@ def test_a_rule_can_restart_all_containers_of_the_pod():
     init = [container("setup"), container("mesh", restartPolicy="Always")]
     sim = PodSimulation(
         pod(container("web"), trigger, container("done"), initContainers=init, restartPolicy="Never"),
-        setup=Program(runs_s=1), trigger=Program(runs_s=50, exit_code=88), done=Program(runs_s=1, exit_code=1),
-        web=Program(stops_s=1),
+        setup=Behavior(runs_s=1), trigger=Behavior(runs_s=50, exit_code=88), done=Behavior(runs_s=1, exit_code=1),
+        web=Behavior(stops_s=1),
     )  # fmt: skip
     first = ["start setup", "start mesh", "start web", "start trigger", "start done"]
     sim.advance(51.5)
@@ -380,7 +380,7 @@ def test_a_rule_can_restart_all_containers_of_the_pod():
 
 def test_pauses_between_restarts_of_all_containers_double():
     again = container("again", restartPolicy="Never", restartPolicyRules=[rule("RestartAllContainers", 88)])
-    sim = PodSimulation(pod(container("web"), again), again=Program(runs_s=1, exit_code=88))
+    sim = PodSimulation(pod(container("web"), again), again=Behavior(runs_s=1, exit_code=88))
     sim.advance(60)
     starts = sim.times("start", "again")
     assert [round(after - before) for before, after in itertools.pairwise(starts)] == [1, 11, 21]
@@ -429,9 +429,9 @@ def test_a_container_is_restarted_for_new_resources_if_its_policy_demands_it():
 
 
 def test_a_resize_that_fails_is_tried_again():
-    failures = [Failure("", "busy")]
-    program = Program(fails=lambda verb, attempt: failures.pop() if verb == "resize" and failures else None)
-    sim = PodSimulation(pod(container("web", resources={"requests": {"cpu": "1"}})), web=program)
+    failures = [ActionFailure("", "busy")]
+    behavior = Behavior(fails=lambda verb, attempt: failures.pop() if verb == "resize" and failures else None)
+    sim = PodSimulation(pod(container("web", resources={"requests": {"cpu": "1"}})), web=behavior)
     resize(sim, "2")
     assert sizes(sim) == ("1", "2")
     assert resize_condition(sim) == ("PodResizeInProgress", "Error", "busy")

@@ -11,7 +11,7 @@ import pytest
 
 from apiserver.client import Client
 from apiserver.nodes.proxy import ServiceProxy
-from apiserver.nodes.proxy.rules import NO_RULES, Rules
+from apiserver.nodes.proxy.rules import NO_RULES, RuleSet
 from apiserver.nodes.proxy.service_proxy import BRIDGE_FILTER
 from apiserver.nodes.runtimes.node_network import NodeNamespace
 from tests.apiserver.nodes.runtimes.conftest import node, user
@@ -30,7 +30,7 @@ class World:
         self.client, self.node = client, node
         self._proxy = proxy
         self._rules = NO_RULES
-        self._written: asyncio.Queue[Rules] = asyncio.Queue()
+        self._written: asyncio.Queue[RuleSet] = asyncio.Queue()
         proxy.on_written = self._written.put_nowait
         self._addresses: dict[str, str] = {}
         self._servers: list[asyncio.Server] = []
@@ -71,7 +71,7 @@ class World:
         chain = f"to_default/{name}/80/tcp"
         await self.until(lambda rules: re.findall(r"10\.244[.\d]+", str(rules.chains.get(chain))) == addresses)
 
-    async def until(self, condition: Callable[[Rules], object]) -> None:
+    async def until(self, condition: Callable[[RuleSet], object]) -> None:
         """Waits until the rules in the kernel meet the condition."""
         async with asyncio.timeout(WAIT_S):
             while not condition(self._rules):

@@ -28,7 +28,7 @@ class Resolver:
 
     changes = 0
 
-    def answer(self, query: dns.message.Message) -> dns.message.Message:
+    def resolve(self, query: dns.message.Message) -> dns.message.Message:
         response = dns.message.make_response(query)
         response.answer.append(dns.rrset.from_text(query.question[0].name, 60, "IN", "A", "192.0.2.7"))
         return response
@@ -107,7 +107,7 @@ async def test_an_external_name_that_refers_to_itself_is_answered(start, names):
 async def test_messages_that_are_not_queries_are_ignored(names):
     server = DnsServer(names, list)
     reply = dns.message.make_response(dns.message.make_query("example.com", "A")).to_wire()
-    assert [await server.answer(message) for message in (b"", b"hello", reply)] == [None, None, None]
+    assert [await server.resolve(message) for message in (b"", b"hello", reply)] == [None, None, None]
 
 
 async def test_the_service_kube_dns_has_the_address_of_the_server(api):
@@ -129,7 +129,7 @@ async def test_cached_responses_change_with_their_service():
         changed["metadata"]["resourceVersion"] = str(version // 2)
         services.apply("MODIFIED", changed)
         query.id = version
-        response = dns.message.from_wire(await server.answer(query.to_wire()))
+        response = dns.message.from_wire(await server.resolve(query.to_wire()))
         assert query.is_response(response)
         found.append(response.answer[0][0].address)
     assert found == ["10.96.0.20", "10.96.0.20", "10.96.0.21"]

@@ -8,7 +8,7 @@ import socket
 from ipaddress import IPv4Network
 
 from apiserver.nodes.proxy import ServiceProxy
-from apiserver.nodes.proxy.rules import Rules
+from apiserver.nodes.proxy.rules import RuleSet
 
 
 class Node:
@@ -41,7 +41,7 @@ async def test_a_gateway_that_cannot_be_opened_is_opened_later(client, clock, ev
         await client.create("discovery.k8s.io/v1/endpointslices", {"metadata": metadata, **endpoints})
     node = Node()
     proxy = ServiceProxy(client, node, clock)  # type: ignore[arg-type]
-    written: list[Rules] = []
+    written: list[RuleSet] = []
     proxy.on_written = written.append
     task = asyncio.create_task(proxy.run())
     try:

@@ -47,7 +47,7 @@ def ask(names: ClusterNames, name: str, type: str) -> list[str] | str | None:
     """Returns the records of the response, or the name of its error; None for names outside the cluster."""
     query = dns.message.make_query(name, type)
     query.id = 2
-    response = names.answer(query)
+    response = names.resolve(query)
     if response is None or response.rcode():
         return response and dns.rcode.to_text(response.rcode())
     dns.message.from_wire(response.to_wire())
@@ -95,5 +95,5 @@ def test_the_order_of_addresses_differs_between_queries(names):
     for number in range(2):
         query = dns.message.make_query(f"db.{ZONE}", "A")
         query.id = number
-        first.add(str(names.answer(query).answer[0][0]))
+        first.add(str(names.resolve(query).answer[0][0]))
     assert first == {"10.244.0.2", "10.244.0.3"}

@@ -149,7 +149,7 @@ async def test_an_event_reports_a_node_port_that_is_in_use(world):
     assert event["message"] == f"Port {ports[0]['nodePort']} of 127.0.0.1 cannot be opened: Address already in use"
 
 
-class NodeWithoutPrograms:
+class NodeWithoutBinaries:
     """A node that finds no program until `is_complete` is set."""
 
     def __init__(self, node: NodeNamespace) -> None:
@@ -170,7 +170,7 @@ class NodeWithoutPrograms:
 @needs_nftables
 async def test_services_work_as_soon_as_nftables_is_installed(api, clock, node, caplog, eventually):
     """Until then, the missing package is logged."""
-    incomplete, written = NodeWithoutPrograms(node), asyncio.Queue()
+    incomplete, written = NodeWithoutBinaries(node), asyncio.Queue()
     proxy = ServiceProxy(Client(api, clock=clock), incomplete, clock)  # type: ignore[arg-type]
     proxy.on_written = written.put_nowait
     task = asyncio.create_task(proxy.run())

@@ -243,27 +243,27 @@ async def test_programs_change_the_limits_and_priorities_only_of_their_own_proce
     assert [line.split() for line in lines] == [["rejected"] * each, *[["changed"] * each] * 3, *[["rejected"]] * 3]
 
 
-ANSWERED_BY_ANOTHER = """
+HANDLED_BY_ANOTHER = """
 import asyncio, threading
-from apiserver.nodes.runtimes.sandbox.seccomp import answer_calls, forbid_changing_others
-from apiserver.nodes.runtimes.node_network import BareNode, Program, Streams
+from apiserver.nodes.runtimes.sandbox.seccomp import handle_notifications, forbid_changing_others
+from apiserver.nodes.runtimes.node_network import BareNode, ProcessSpec, StdioFds
 async def main():
     node = BareNode()
     await node.start()
     try:
-        await node.start_program(Program(["true"], {}), Streams(0, 1, 2))
+        await node.start_process(ProcessSpec(["true"], {}), StdioFds(0, 1, 2))
     except OSError as error:
         print(error.strerror)
     await node.close()
 calls = forbid_changing_others()
-threading.Thread(target=answer_calls, args=(calls, lambda process: True), daemon=True).start()
+threading.Thread(target=handle_notifications, args=(calls, lambda process: True), daemon=True).start()
 asyncio.run(main())
 """
 
 
 def test_no_program_runs_that_could_change_others():
     """The kernel asks only one process about system calls: here, that of the container in which the node runs."""
-    ended = subprocess.run([sys.executable, "-c", ANSWERED_BY_ANOTHER], capture_output=True, text=True, timeout=WAIT_S)
+    ended = subprocess.run([sys.executable, "-c", HANDLED_BY_ANOTHER], capture_output=True, text=True, timeout=WAIT_S)
     assert "cannot keep it from changing other programs: Device or resource busy" in ended.stdout, ended.stderr
 
 

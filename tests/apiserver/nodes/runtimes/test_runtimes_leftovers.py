@@ -13,14 +13,14 @@ from tests.processes import run_process
 
 OWNER = """
 import asyncio, signal
-from apiserver.nodes.runtimes.node_network import {node}, Program, Streams
+from apiserver.nodes.runtimes.node_network import {node}, ProcessSpec, StdioFds
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # nohup, which may run these tests, makes all programs ignore it
 async def main():
     node = {node}()
     await node.start()
     await node.add_pod("a", "a")
     command = ["sh", "-c", "trap '' TERM HUP INT; (setsid sleep 1000 &) ; echo ready; while :; do sleep 1; done"]
-    await node.start_program(Program(command, {{}}, volumes=[]), Streams(0, 1, 2), pod="a")
+    await node.start_process(ProcessSpec(command, {{}}, volumes=[]), StdioFds(0, 1, 2), pod="a")
     await asyncio.Event().wait()
 asyncio.run(main())
 """

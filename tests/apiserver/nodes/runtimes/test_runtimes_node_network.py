@@ -13,9 +13,9 @@ import pytest
 
 from apiserver.nodes.runtimes.node_network import (
     NodeNamespace,
-    Program,
-    Running,
-    Streams,
+    ProcessSpec,
+    RunningProcess,
+    StdioFds,
     forward_outgoing,
     open_http_proxy,
 )
@@ -23,7 +23,7 @@ from apiserver.nodes.runtimes.node_network import (
 ENV = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 needs_nft = pytest.mark.skipif(shutil.which("nft", path=ENV["PATH"]) is None, reason="nftables is not installed")
 needs_ip = pytest.mark.skipif(shutil.which("ip", path=ENV["PATH"]) is None, reason="iproute2 is not installed")
-ANSWER_ONCE = """
+RESPOND_ONCE = """
 import socket
 listener = socket.create_server(("0.0.0.0", 80))
 print("listening", flush=True)
@@ -32,15 +32,15 @@ connection.sendall(socket.gethostname().encode() + b" sees " + peer[0].encode())
 """
 
 
-class Programs:
+class Processes:
     """Starts programs on the node. `start` returns the program and a reader of its output."""
 
     def __init__(self, node: NodeNamespace) -> None:
         self._node = node
 
     async def start(
-        self, *command: str, pod: str = "", beside: int = 0, **program
-    ) -> tuple[Running, asyncio.StreamReader]:
+        self, *command: str, pod: str = "", beside: int = 0, **fields
+    ) -> tuple[RunningProcess, asyncio.StreamReader]:
         reader = asyncio.StreamReader()
         output, end = os.pipe()
         await asyncio.get_running_loop().connect_read_pipe(
@@ -48,30 +48,30 @@ class Programs:
         )
         null = os.open(os.devnull, os.O_RDWR)
         try:
-            wanted = Program([*command], ENV, **program)
-            return await self._node.start_program(wanted, Streams(null, end, 2), pod=pod, beside=beside), reader
+            wanted = ProcessSpec([*command], ENV, **fields)
+            return await self._node.start_process(wanted, StdioFds(null, end, 2), pod=pod, beside=beside), reader
         finally:
             os.close(end)
             os.close(null)
 
 
 @pytest.fixture
-def programs(node) -> Programs:
-    return Programs(node)
+def processes(node) -> Processes:
+    return Processes(node)
 
 
-async def test_each_pod_has_its_own_address_and_ports(node, programs):
+async def test_each_pod_has_its_own_address_and_ports(node, processes):
     first, second = await node.add_pod("a", "web-0"), await node.add_pod("b", "web-1")
     assert (first, second) == ("10.244.0.2", "10.244.0.3")
     for pod, address in (("a", first), ("b", second)):
-        _, output = await programs.start("python3", "-S", "-c", ANSWER_ONCE, pod=pod)
+        _, output = await processes.start("python3", "-S", "-c", RESPOND_ONCE, pod=pod)
         assert await output.readline() == b"listening\n"
         reader, writer = await node.connect(address, 80)
         assert await reader.read() == f"web-{'ab'.index(pod)} sees {node.address}".encode()
         writer.close()
 
 
-async def test_this_process_can_serve_pods(node, programs):
+async def test_this_process_can_serve_pods(node, processes):
     """It gets a socket from the node's network. This is how pods reach the API server and DNS."""
     await node.add_pod("a", "a")
 
@@ -83,12 +83,12 @@ async def test_this_process_can_serve_pods(node, programs):
     listener.bind((node.address, 443))
     async with await asyncio.start_server(greet, sock=listener):
         ask = f"import socket; print(socket.create_connection(('{node.address}', 443)).recv(99).decode())"
-        _, output = await programs.start("python3", "-S", "-c", ask, pod="a")
+        _, output = await processes.start("python3", "-S", "-c", ask, pod="a")
         assert await output.read() == b"hello 10.244.0.2\n"
 
 
 @needs_nft
-async def test_outgoing_connections_of_pods_are_forwarded(node, programs):
+async def test_outgoing_connections_of_pods_are_forwarded(node, processes):
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(await reader.read() + b" to you too")
         writer.close()
@@ -110,7 +110,7 @@ with socket.create_connection(("198.51.100.7", 443)) as outside:
     await forward_outgoing(node, connect=connect)
     async with internet:
         await node.add_pod("a", "a")
-        _, output = await programs.start("python3", "-S", "-c", ask, pod="a")
+        _, output = await processes.start("python3", "-S", "-c", ask, pod="a")
         assert await output.read() == b"hello to you too\n"
     assert targets == [("198.51.100.7", 443)]
 
@@ -145,7 +145,7 @@ socket.create_connection(("198.51.100.7", 443))
 
 
 @needs_nft
-async def test_packets_of_pods_do_not_reach_programs_of_this_machine(node, programs):
+async def test_packets_of_pods_do_not_reach_programs_of_this_machine(node, processes):
     """For the kernel, 0.0.0.0 is this machine, so a pod would reach everything that listens on 127.0.0.1."""
     targets: asyncio.Queue[str] = asyncio.Queue()
 
@@ -156,15 +156,15 @@ async def test_packets_of_pods_do_not_reach_programs_of_this_machine(node, progr
     await forward_outgoing(node, connect=connect)
     await node.add_pod("a", "a")
     command = ["python3", "-S", "-c", CONNECT_BY_PACKETS, node.address]
-    await programs.start(*command, pod="a", volumes=[])
+    await processes.start(*command, pod="a", volumes=[])
     assert await targets.get() == "198.51.100.7"
 
 
-async def test_a_connection_can_start_inside_a_pod(node, programs):
+async def test_a_connection_can_start_inside_a_pod(node, processes):
     """port-forward uses this to reach servers that listen on 127.0.0.1 of the pod."""
     await node.add_pod("a", "a")
-    listening = ANSWER_ONCE.replace("0.0.0.0", "127.0.0.1")
-    _, output = await programs.start("python3", "-S", "-c", listening, pod="a")
+    listening = RESPOND_ONCE.replace("0.0.0.0", "127.0.0.1")
+    _, output = await processes.start("python3", "-S", "-c", listening, pod="a")
     await output.readline()
     with pytest.raises(ConnectionRefusedError):
         await node.connect("10.244.0.2", 80)
@@ -200,7 +200,7 @@ async def test_the_address_of_a_removed_pod_is_reused(node):
 
 @needs_ip
 @needs_nft
-async def test_nftables_can_redirect_connections_to_pods(node, programs):
+async def test_nftables_can_redirect_connections_to_pods(node, processes):
     """Services need this: their addresses belong to no machine."""
     address = await node.add_pod("a", "a")
     await node.run("ip", "route", "add", "10.96.0.0/12", "dev", "pods0")
@@ -208,16 +208,16 @@ async def test_nftables_can_redirect_connections_to_pods(node, programs):
         chain out {{ type nat hook output priority -100; ip daddr 10.96.0.20 tcp dport 8080 dnat to {address}:80; }}
     }}"""
     await node.run("nft", "-f", "-", stdin=rules.encode())
-    _, output = await programs.start("python3", "-S", "-c", ANSWER_ONCE, pod="a")
+    _, output = await processes.start("python3", "-S", "-c", RESPOND_ONCE, pod="a")
     await output.readline()
     reader, writer = await node.connect("10.96.0.20", 8080)
     assert (await reader.read()).startswith(b"a sees")
     writer.close()
 
 
-async def test_closing_the_node_ends_all_programs(node, programs):
+async def test_closing_the_node_ends_all_programs(node, processes):
     await node.add_pod("a", "a")
-    ignoring, output = await programs.start(
+    ignoring, output = await processes.start(
         "sh", "-c", "trap '' TERM; sleep 1000 & echo ready; wait", pod="a", volumes=[]
     )
     assert await output.readline() == b"ready\n"
@@ -230,7 +230,7 @@ async def test_closing_the_node_ends_all_programs(node, programs):
         node.new_socket(socket.SOCK_DGRAM)
 
 
-async def test_programs_of_the_node_can_use_an_http_proxy(node, programs):
+async def test_programs_of_the_node_can_use_an_http_proxy(node, processes):
     """containerd reaches registries through it: with a tunnel for https, with the request itself for http.
 
     Host names are resolved outside of the node.
@@ -250,7 +250,7 @@ async def test_programs_of_the_node_can_use_an_http_proxy(node, programs):
 from urllib.request import ProxyHandler, build_opener
 print(build_opener(ProxyHandler({{"http": "{proxy}"}})).open("http://registry.test:5000/v2/").read().decode())
 """
-    _, output = await programs.start("python3", "-S", "-c", read)
+    _, output = await processes.start("python3", "-S", "-c", read)
     assert await output.read() == b"hello\n"
     port = int(proxy.rpartition(":")[2])
     with pytest.raises(ConnectionRefusedError):  # as for pods, which would reach all programs of this machine

@@ -12,7 +12,7 @@ import pytest
 
 from apiserver.nodes.runtimes import ContainerConfig, Limits, Mount, PortMapping, RuntimeFailure, Security
 from apiserver.nodes.runtimes.process import ProcessRuntime
-from apiserver.nodes.runtimes.process.programs import KnownImage
+from apiserver.nodes.runtimes.process.entrypoints import KnownImage
 from tests.apiserver.nodes.runtimes.conftest import IGNORES_TERM, RUNS_UNTIL_TERM, Pods
 from tests.apiserver.nodes.runtimes.test_runtimes_every import SEND_NAME
 from tests.clocks import ManualClock
@@ -92,7 +92,7 @@ async def test_a_pod_without_its_first_process_is_removed(pods, node, monkeypatc
     async def reject(*_, **__):
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
-    monkeypatch.setattr(node, "start_program", reject)
+    monkeypatch.setattr(node, "start_process", reject)
     with pytest.raises(RuntimeFailure, match="first process"):
         await pods.open(shares_processes=True)
     assert await pods.runtime.list_sandboxes() == []
@@ -216,7 +216,7 @@ async def test_a_command_is_killed_if_its_caller_is_cancelled_while_it_starts(po
     """A probe has a timeout, also for the start of its command."""
     await pods.open()
     container = await pods.start(*RUNS_UNTIL_TERM)
-    start, started = node.start_program, asyncio.get_running_loop().create_future()
+    start, started = node.start_process, asyncio.get_running_loop().create_future()
 
     async def start_for_nobody(*arguments, **named):
         running = await start(*arguments, **named)
@@ -224,7 +224,7 @@ async def test_a_command_is_killed_if_its_caller_is_cancelled_while_it_starts(po
         started.set_result(running)
         return running
 
-    monkeypatch.setattr(node, "start_program", start_for_nobody)
+    monkeypatch.setattr(node, "start_process", start_for_nobody)
     calling = asyncio.create_task(pods.runtime.exec(container, ["sleep", "1000"]))
     with pytest.raises(asyncio.CancelledError):
         await calling

@@ -15,10 +15,10 @@ from apiserver.nodes.runtimes.sandbox import kernel
 
 LOADED, INTERPRETER = 1, 3
 """Kinds of a program's segments. The second one names a dynamic linker."""
-PROGRAMS = ("unshare", "nft", "containerd", "ctr", "containerd-shim-runc-v2", "runc", "newuidmap", "newgidmap")
+BINARIES = ("unshare", "nft", "containerd", "ctr", "containerd-shim-runc-v2", "runc", "newuidmap", "newgidmap")
 
 
-def write_program(file: Path, *segments: int) -> None:
+def write_binary(file: Path, *segments: int) -> None:
     """Writes the beginning of a program for 64-bit machines."""
     head = b"\x7fELF\2\1\1".ljust(16, b"\0")
     numbers = struct.pack("<HHIQQQIHHHHHH", 2, 62, 1, 0, 64, 0, 0, 64, 56, len(segments), 0, 0, 0)
@@ -33,32 +33,32 @@ def missing(directory: Path) -> str:
 
 def test_all_missing_packages_are_named_at_once(tmp_path):
     assert missing(tmp_path) == "util-linux nftables containerd runc uidmap containernetworking-plugins busybox-static"
-    for name in PROGRAMS:
-        write_program(tmp_path / name, LOADED)
+    for name in BINARIES:
+        write_binary(tmp_path / name, LOADED)
     (tmp_path / "runc").unlink()
     assert missing(tmp_path) == "runc containernetworking-plugins busybox-static"
 
 
 def test_a_busybox_that_needs_libraries_is_not_enough(tmp_path):
     """It could not run in an image that contains nothing else."""
-    for name in (*PROGRAMS, "bridge", "host-local", "loopback"):
-        write_program(tmp_path / name, LOADED)
-    write_program(tmp_path / "busybox", LOADED, INTERPRETER)
+    for name in (*BINARIES, "bridge", "host-local", "loopback"):
+        write_binary(tmp_path / name, LOADED)
+    write_binary(tmp_path / "busybox", LOADED, INTERPRETER)
     assert missing(tmp_path) == "busybox-static"
-    write_program(tmp_path / "busybox", LOADED)
+    write_binary(tmp_path / "busybox", LOADED)
     assert missing(tmp_path) == ""
 
 
 @pytest.fixture
-def programs(tmp_path, monkeypatch) -> Path:
+def binaries(tmp_path, monkeypatch) -> Path:
     """The only directory in PATH. It is empty."""
     monkeypatch.setenv("PATH", str(tmp_path))
     return tmp_path
 
 
-def test_a_cluster_names_the_missing_packages_before_it_starts(programs):
+def test_a_cluster_names_the_missing_packages_before_it_starts(binaries):
     packages = "apt-get install util-linux .*; to build images, also buildah"
-    with pytest.raises(ValueError, match=f"the runtime cri needs programs that are not installed: {packages}"):
+    with pytest.raises(ValueError, match=f"the runtime cri needs binaries that are not installed: {packages}"):
         LocalCluster(nodes=1, runtime="cri")
 
 
@@ -68,17 +68,17 @@ def test_programs_of_this_machine_are_recognized():
     assert not requirements.is_static(Path(__file__))
 
 
-def test_a_machine_that_cannot_protect_its_files_runs_no_programs_as_pods(programs, monkeypatch):
+def test_a_machine_that_cannot_protect_its_files_runs_no_programs_as_pods(binaries, monkeypatch):
     monkeypatch.setattr(kernel, "can_restrict_writing", lambda: False)
-    (programs / "unshare").write_text("#!/bin/sh\nexit 1\n")
-    (programs / "unshare").chmod(0o755)
-    with pytest.raises(ValueError, match="pods could change your files on this machine: it rejects namespaces"):
+    (binaries / "unshare").write_text("#!/bin/sh\nexit 1\n")
+    (binaries / "unshare").chmod(0o755)
+    with pytest.raises(ValueError, match="pods could change your files: this host does not allow namespaces"):
         LocalCluster(nodes=1, runtime="process")
 
 
-async def test_programs_run_as_pods_without_nftables_but_have_no_services(programs, monkeypatch):
+async def test_programs_run_as_pods_without_nftables_but_have_no_services(binaries, monkeypatch):
     monkeypatch.setattr(requirements, "SYSTEM_DIRS", "")
-    (programs / "unshare").symlink_to("/usr/bin/unshare")
+    (binaries / "unshare").symlink_to("/usr/bin/unshare")
     node = await open_node()
     await node.close()
     if isinstance(node, BareNode):

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from apiserver.nodes.runtimes import Mount, Profile, RuntimeFailure, Security
+from apiserver.nodes.runtimes import Mount, RuntimeFailure, Security, SecurityProfile
 from tests.apiserver.nodes.runtimes.conftest import find_user
 
 SHOW_RIGHTS = """
@@ -55,7 +55,9 @@ async def test_a_privileged_container_has_all_rights(pods):
 
 async def test_rights_can_be_reduced(pods):
     await pods.open()
-    reduced = Security(allows_more_privileges=False, seccomp=Profile("RuntimeDefault"), dropped_capabilities=["ALL"])
+    reduced = Security(
+        allows_more_privileges=False, seccomp=SecurityProfile("RuntimeDefault"), dropped_capabilities=["ALL"]
+    )
     found = await rights(pods, reduced)
     assert (found["NoNewPrivs"], found["Seccomp"], int(found["CapEff"], 16)) == ("1", "2", 0)
 

@@ -14,7 +14,7 @@ from apiserver.nodes.runtimes import PortMapping, RuntimeFailure
 from apiserver.nodes.runtimes.node_network import BareNode, HostPorts
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
 from apiserver.nodes.runtimes.process.streams import Ends
-from apiserver.nodes.runtimes.sandbox.program import send_terminal
+from apiserver.nodes.runtimes.sandbox.launch import send_terminal
 from tests.processes import run_process
 
 
@@ -49,7 +49,7 @@ async def test_a_program_that_is_killed_before_it_has_its_terminal_stops_nothing
 
 SHOW_FILES = """
 import asyncio, fcntl, os, sys, termios, uvloop
-from apiserver.nodes.runtimes.node_network import {node}, Program, Streams
+from apiserver.nodes.runtimes.node_network import {node}, ProcessSpec, StdioFds
 async def main():
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
     node = {node}()
@@ -57,8 +57,8 @@ async def main():
     await node.add_pod("a", "a")
     script = "echo /proc/self/fd/*; (: < /dev/tty) 2> /dev/null && echo can open the terminal"
     null, output = os.open(os.devnull, os.O_RDWR), os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
-    program = Program(["sh", "-c", script], dict(os.environ), volumes=[])
-    await (await node.start_program(program, Streams(null, output, null), pod="a")).ended
+    program = ProcessSpec(["sh", "-c", script], dict(os.environ), volumes=[])
+    await (await node.start_process(program, StdioFds(null, output, null), pod="a")).ended
     await node.close()
 uvloop.run(main())
 """

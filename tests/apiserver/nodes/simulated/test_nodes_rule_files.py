@@ -33,7 +33,7 @@ async def test_pods_follow_the_rules_in_a_file(fleet, client, pod, eventually, c
         ("crash: {}", "a document has the name of one rule, and its arguments; rules are crash_loop, fail"),
         ("hold: {}\nfail: {}", "a document has the name of one rule"),
         ("hold: 3", "hold: the arguments are a mapping, not 3"),
-        ("hold: {selector: 3}", "hold: selector: a text is required"),
+        ("hold: {selector: 3}", "hold: selector: a string is required"),
         ("hold: {selector: a in}", "hold: label selector 'a in'"),
         ("crash_loop: {exit_code: 300}", "crash_loop: exit_code 300: it must be between 0 and 255"),
         ("crash_loop: {code: 3}", "crash_loop: PodSelection.crash_loop() got an unexpected keyword argument 'code'"),

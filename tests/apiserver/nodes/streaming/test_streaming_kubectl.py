@@ -20,10 +20,10 @@ from kr8s.asyncio.objects import Pod
 from kubernetes.stream import portforward, stream
 
 from apiserver.cluster import LocalCluster
-from tests.processes import find_program, run_process
+from tests.processes import find_binary, run_process
 from tests.waiting import WAIT_S
 
-KUBECTLS = [path for path in map(find_program, ("kubectl", "kubectl-1.20")) if path]
+KUBECTLS = [path for path in map(find_binary, ("kubectl", "kubectl-1.20")) if path]
 
 
 @pytest.fixture(params=KUBECTLS, ids=lambda path: Path(path).name)

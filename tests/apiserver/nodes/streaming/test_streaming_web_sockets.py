@@ -20,7 +20,7 @@ from websocket import ABNF, WebSocketBadStatusException, create_connection
 from websocket import WebSocket as ClientSocket
 from wsproto.events import CloseConnection, Ping
 
-from apiserver.protocols.upgrading import Connection
+from apiserver.protocols.upgrading import UpgradedConnection
 from apiserver.protocols.web_sockets import WebSocket
 from tests.waiting import WAIT_S
 
@@ -126,7 +126,7 @@ async def received_socket(data: bytes) -> AsyncIterator[WebSocket]:
     received.feed_data(data)
     received.feed_eof()
     _, writer = await asyncio.open_connection(sock=near)
-    yield WebSocket(Connection(received, writer, StreamResponse()))
+    yield WebSocket(UpgradedConnection(received, writer, StreamResponse()))
     writer.close()
     far.close()
 
@@ -143,6 +143,6 @@ def test_arbitrary_bytes_end_a_connection_without_an_error(data: bytes):
 
 async def test_a_client_can_send_a_ping_while_the_server_closes_the_connection():
     """kubectl sends one every few seconds."""
-    client = wsproto.connection.Connection(wsproto.ConnectionType.CLIENT)
+    client = wsproto.connection.UpgradedConnection(wsproto.ConnectionType.CLIENT)
     async with received_socket(client.send(Ping()) + client.send(CloseConnection(1000))) as web_socket:
         await web_socket.close()

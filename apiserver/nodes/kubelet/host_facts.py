@@ -1,4 +1,4 @@
-"""Reads the resources and properties of this machine for its Node."""
+"""Reads the host's capacity, usage and system information for the Node object."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from pathlib import Path
 from uuid import NAMESPACE_DNS, uuid5
 
 from apiserver.client import Object
-from apiserver.nodes.runtimes import Usage, architecture
+from apiserver.nodes.runtimes import ResourceUsage, architecture
 
 MAX_PODS = 110
 
 
 def read_capacity(root: Path) -> dict[str, str]:
-    """The machine's resources. root: a directory on the disk that the pods use."""
+    """Returns the host's resources. `root` is a directory on the disk that the pods use."""
     return {
         "cpu": str(os.cpu_count() or 1),
         "memory": f"{total_memory_bytes() // 1024}Ki",
@@ -28,16 +28,16 @@ def total_memory_bytes() -> int:
     return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
 
 
-def read_machine_usage() -> Usage:
+def read_host_usage() -> ResourceUsage:
     """The usage of the whole machine since it has started. Source of the formats: proc_stat(5), proc_meminfo(5)."""
     user, nice, system, _, _, interrupts, soft_interrupts, *_ = map(int, _read("/proc/stat").split("\n")[0].split()[1:])
     ticks = user + nice + system + interrupts + soft_interrupts
     available = next(line.split()[1] for line in _read("/proc/meminfo").splitlines() if line.startswith("MemAvailable"))
-    return Usage(ticks * 10**9 // os.sysconf("SC_CLK_TCK"), total_memory_bytes() - int(available) * 1024)
+    return ResourceUsage(ticks * 10**9 // os.sysconf("SC_CLK_TCK"), total_memory_bytes() - int(available) * 1024)
 
 
 def read_node_info(name: str, runtime: str) -> Object:
-    """The status.nodeInfo of a node. runtime: "NAME://VERSION". Several nodes on one machine differ in systemUUID only."""
+    """Builds status.nodeInfo. `runtime` is "NAME://VERSION". Nodes on one host differ only in systemUUID."""
     machine_id = _read("/etc/machine-id")
     return {
         "machineID": machine_id,

@@ -1,7 +1,7 @@
-"""Builds the program of a container, and the error message if it does not start.
+"""Builds the ProcessSpec of a container, and the error message if it does not start.
 
-Of an image, only the name matters: the files are those of this machine. Without a command, a container runs the program that an
-image of this name usually runs, if it is in IMAGES. For other names, Kubernetes shows CreateContainerError.
+Only the name of an image matters: the files are the host's. Without a command, a container runs the usual entrypoint of
+its image, if that is in IMAGES. For other images, Kubernetes shows CreateContainerError.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.nodes.runtimes.interface import ContainerConfig, RuntimeFailure, SandboxConfig, short_name
-from apiserver.nodes.runtimes.node_network import Program
+from apiserver.nodes.runtimes.node_network import ProcessSpec
 from apiserver.nodes.runtimes.sandbox.rootfs import Volume
 
 _NGINX = """
@@ -34,7 +34,7 @@ _NGINX_SITE = "server { listen 80; root /usr/share/nginx/html; }\n"
 
 
 class KnownImage(NamedTuple):
-    """The usual program of an image. files: contents by path. user: the user id, if the pod sets none."""
+    """The usual entrypoint of an image. `files` has contents by path; `user` is the UID if the pod sets none."""
 
     command: Sequence[str]
     files: Mapping[str, str] = MappingProxyType({})
@@ -60,20 +60,22 @@ IMAGES: Mapping[str, KnownImage] = {
 
 
 def find_image(config: ContainerConfig, images: Mapping[str, KnownImage]) -> KnownImage:
-    """The program that a container runs. Raises RuntimeFailure if there is none."""
+    """Returns the entrypoint of a container. Raises RuntimeFailure if there is none."""
     known = images.get(short_name(config.image), KnownImage([]))
     command = [*config.command, *config.args] or known.command
     if not command:
         raise RuntimeFailure(
             "CreateContainerError",
             f'no command specified: on this node the image "{config.image}" is only a name. Give the container a command; '
-            "it runs with the programs of this machine",
+            "it runs with the host's binaries",
         )
     return known._replace(command=command)
 
 
-def make_program(pod: SandboxConfig, ip: str, config: ContainerConfig, image: KnownImage) -> Program:
-    """The program has PATH and HOME of this process, so that it finds the programs that the user has installed."""
+def build_process_spec(pod: SandboxConfig, ip: str, config: ContainerConfig, image: KnownImage) -> ProcessSpec:
+    """Builds the spec. It inherits PATH and HOME from this process, so it finds the binaries that the user has
+    installed.
+    """
     env = {
         "PATH": os.environ.get("PATH", os.defpath) + ":/usr/local/sbin:/usr/sbin:/sbin",
         "HOME": os.environ.get("HOME", "/root"),
@@ -82,7 +84,7 @@ def make_program(pod: SandboxConfig, ip: str, config: ContainerConfig, image: Kn
         **dict(config.env),
     }
     security = config.security
-    return Program(
+    return ProcessSpec(
         [*image.command],
         env,
         config.working_dir or "/",
@@ -114,12 +116,12 @@ def _network_files(pod: SandboxConfig, ip: str) -> dict[str, str]:
     }
 
 
-def explain(error: OSError, program: Program, config: ContainerConfig | None = None) -> str:
-    """The error message of a program that did not start, in the form of other runtimes. config: for a container's own program."""
+def explain(error: OSError, spec: ProcessSpec, config: ContainerConfig | None = None) -> str:
+    """Formats a start error as other runtimes do. `config` is given for a container's main process."""
     reason = (error.strerror or str(error)).lower().replace("$path", "$PATH")
-    if error.filename == program.command[0]:
-        text = f'exec: "{program.command[0]}": {reason}'
+    if error.filename == spec.command[0]:
+        text = f'exec: "{spec.command[0]}": {reason}'
         if config is not None and not (config.command or config.args):
-            text += f'. On this node the image "{config.image}" is only a name: install its program on this machine'
+            text += f'. On this node the image "{config.image}" is only a name: install its binary on the host'
         return text
     return f"{reason}: {error.filename}" if error.filename else reason

@@ -1,7 +1,7 @@
-"""Files and directories of volumes (subPath), for a runtime that finds them by their paths.
+"""Race-free subPath mounts for runtimes that mount by path.
 
-Other containers may replace such a path by a link to another place, until the runtime has mounted it. So it is opened once and
-mounted below the log directory of the pod, which no container can change. The runtime gets that path.
+Until the runtime has mounted a path, another container may replace it with a symlink. So the path is opened once and
+bind-mounted under the pod's log directory, which no container can change. The runtime gets that path.
 """
 
 from __future__ import annotations
@@ -15,10 +15,12 @@ from apiserver.nodes.runtimes.node_network import NodeNamespace
 from apiserver.nodes.runtimes.sandbox import kernel, mounts
 
 
-class VolumeParts:
-    """The parts of volumes that one container needs, until it has started.
+class SubPathMounts:
+    """The subPath mounts that one container needs until it has started.
 
-    network: where the runtime is; None: on this machine, where only root may mount them. directory: the log directory.
+    Args:
+        network: The namespaces of the runtime. With None it runs on the host, where only root may mount.
+        directory: The pod's log directory.
     """
 
     def __init__(self, network: NodeNamespace | None, directory: str) -> None:
@@ -42,7 +44,7 @@ class VolumeParts:
         return mount._replace(host_path=path, sub_path="")
 
     def release(self) -> None:
-        """Ends the mounts. Those of a running container stay, because it has its own."""
+        """Unmounts the paths. A running container is not affected, because it has its own mounts."""
         for path in filter(os.path.lexists, self._paths):
             if self._network is None:
                 with suppress(OSError):  # it was not mounted

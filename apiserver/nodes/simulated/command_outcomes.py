@@ -1,12 +1,12 @@
-"""Derives from the command of a container how long it would run, and its exit code. Pure functions.
+"""Predicts the run time and exit code of a container from its command. Pure functions.
 
-    sleep 5                        ends after 5 s
-    sleep infinity, nginx          runs for ever, as other servers do
-    true, exit 3                   ends at once
-    sh -c "sleep 5 && exit 1"      ends after 5 s with exit code 1
-    ./my-program, sh -c "if …"     unknown
+    sleep 5                        exits after 5 s
+    sleep infinity, nginx          runs forever, as other servers do
+    true, exit 3                   exits at once
+    sh -c "sleep 5 && exit 1"      exits after 5 s with exit code 1
+    ./my-binary, sh -c "if …"      unknown
 
-Of shell scripts, only lists of commands and endless loops are understood, and only up to MAX_SCRIPT characters.
+In shell scripts, only command lists and infinite loops are understood, and only up to MAX_SCRIPT characters.
 """
 
 from __future__ import annotations
@@ -41,53 +41,55 @@ _UNIMPORTANT = re.compile(r"(?m)(?:^|(?<=\s))#.*$|\\\n|\d*(?:>>?|<)(?:&\d|\s*[^\
 _ENDLESS = re.compile(r"while\s+(true|:|\[\s*1\s*\])|until\s+false")
 
 
-class End(NamedTuple):
-    """How a program ends. after_s: seconds after its start; inf: never. reason: for the status; "": by the exit code."""
+class Exit(NamedTuple):
+    """How a process exits: `after_s` seconds after its start, or never with inf. An empty `reason` follows the exit
+    code.
+    """
 
     after_s: float
     exit_code: int = 0
     reason: str = ""
 
 
-ENDLESS = End(inf)
+ENDLESS = Exit(inf)
 
 
-def find_end(image: str, words: Sequence[str]) -> End | None:
-    """The end of a container's program; None if the program is unknown. words: command and args; (): the image's program."""
+def find_end(image: str, words: Sequence[str]) -> Exit | None:
+    """Predicts a container's exit, or returns None. `words` are command and args, or () for the image's entrypoint."""
     return _end_of(tuple(words) or (short_name(image),))
 
 
-def _end_of(words: tuple[str, ...]) -> End | None:
-    program, arguments = words[0].rpartition("/")[2], words[1:]
-    if program in _SERVERS:
+def _end_of(words: tuple[str, ...]) -> Exit | None:
+    binary, arguments = words[0].rpartition("/")[2], words[1:]
+    if binary in _SERVERS:
         return ENDLESS
-    if program in _SHORT or (program == "env" and not arguments):
-        return End(0.0)
-    if program == "false":
-        return End(0.0, 1)
-    if program == "exit":
+    if binary in _SHORT or (binary == "env" and not arguments):
+        return Exit(0.0)
+    if binary == "false":
+        return Exit(0.0, 1)
+    if binary == "exit":
         is_code = arguments and arguments[0].isdecimal() and len(arguments[0]) < 10
-        return End(0.0, int(arguments[0]) & 255) if is_code else None
-    if program == "sleep":
+        return Exit(0.0, int(arguments[0]) & 255) if is_code else None
+    if binary == "sleep":
         return _sleep(arguments)
-    if program == "tail" and any(each.startswith(("-f", "-F", "--follow")) for each in arguments):
+    if binary == "tail" and any(each.startswith(("-f", "-F", "--follow")) for each in arguments):
         return ENDLESS
-    if program in _SHELLS and len(arguments) > 1 and re.fullmatch(r"-[a-z]*c", arguments[0]):
+    if binary in _SHELLS and len(arguments) > 1 and re.fullmatch(r"-[a-z]*c", arguments[0]):
         return _run_script(arguments[1])
     return None
 
 
-def _sleep(arguments: Sequence[str]) -> End | None:
+def _sleep(arguments: Sequence[str]) -> Exit | None:
     total_s = 0.0
     for each in arguments:
         found = _DURATION.fullmatch(each)
         if found is None:
             return ENDLESS if each in ("infinity", "inf") else None
         total_s += float(found[1]) * _UNITS[found[2]]
-    return End(total_s) if arguments else None
+    return Exit(total_s) if arguments else None
 
 
-def _run_script(script: str) -> End | None:
+def _run_script(script: str) -> Exit | None:
     if len(script) > MAX_SCRIPT:
         return None
     after_s, exit_code = 0.0, 0
@@ -104,7 +106,7 @@ def _run_script(script: str) -> End | None:
         after_s, exit_code = after_s + end.after_s, end.exit_code
         if words[0] in ("exit", "exec") or after_s == inf:
             break
-    return End(after_s, exit_code)
+    return Exit(after_s, exit_code)
 
 
 def _commands(script: str) -> Iterator[tuple[str, list[str]]]:

@@ -1,4 +1,4 @@
-"""The types of functions with which tests replace containers (PodSelection.on_logs, on_exec), and how they are called."""
+"""Test callbacks for logs and exec (PodSelection.on_logs, on_exec): their types, and how they are called."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from apiserver.client import Object, key_of
 from apiserver.nodes.reports import LogQuery, RejectedError
-from apiserver.nodes.simulated.container_logs import Line, Log, read_log
+from apiserver.nodes.simulated.container_logs import Log, LogLine, read_log
 
 logger = logging.getLogger(__name__)
 
@@ -26,7 +26,7 @@ ExecFunction = Callable[[Object, str, list[str], str], str | tuple[int, str, str
 
 
 def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Future[R]:
-    """Calls a function that may block in a new thread, which does not keep the program or the event loop from ending."""
+    """Calls a blocking function in a daemon thread, which keeps neither the process nor the event loop from exiting."""
     done: Future[R] = Future()
     done.set_running_or_notify_cancel()  # so that only the returned future can be cancelled, and not `done`
 
@@ -41,22 +41,23 @@ def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Futur
 
 
 @asynccontextmanager
-async def answered_log(
-    answer: LogFunction, pod: Object, container: str, query: LogQuery, now_s: Callable[[], float]
+async def callback_log(
+    callback: LogFunction, pod: Object, container: str, query: LogQuery, now_s: Callable[[], float]
 ) -> AsyncIterator[AsyncIterator[bytes]]:
-    """The log in pieces. Requests with `follow` get each line when it is yielded; others get all lines at the end.
+    """Yields the log in chunks. With `follow`, each line is sent when the callback yields it; otherwise all are sent at
+    the end.
 
-    Raises RejectedError if the function raises an error before it returns or yields a line.
+    Raises RejectedError if the callback raises before it returns or yields a line.
     """
     log, loop = Log(), asyncio.get_running_loop()
 
     def add(lines: list[str]) -> None:
         for line in lines:
-            log.append(Line(now_s(), line))
+            log.append(LogLine(now_s(), line))
         log.wake()
 
     def copy() -> None:
-        given = answer(deepcopy(pod), container)
+        given = callback(deepcopy(pod), container)
         if isinstance(given, str):
             given = [given] if given else []
         for texts in ([text] for text in given) if isinstance(given, Iterator) else [given]:

@@ -7,8 +7,8 @@ from math import inf
 import pytest
 
 from apiserver.nodes.pods import reject_image
+from apiserver.nodes.simulated.command_outcomes import find_end
 from apiserver.nodes.simulated.image_names import is_missing
-from apiserver.nodes.simulated.programs import find_end
 from tests.apiserver.nodes.simulated.conftest import container_status, create_pod
 
 

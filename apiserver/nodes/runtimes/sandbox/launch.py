@@ -1,8 +1,8 @@
-"""Turns a forked process into a program of a pod."""
+"""Sets up a forked process for a container (namespaces, root file system, user, streams) and executes its command."""
 
 from __future__ import annotations
 
-import array  # noqa: F401 - for socket.send_fds, which imports it only when the program does not see Python's files any more
+import array  # noqa: F401 - for socket.send_fds, which imports it lazily, when Python's files are no longer visible
 import contextlib
 import errno
 import fcntl
@@ -23,16 +23,18 @@ from apiserver.nodes.runtimes.sandbox.rootfs import Volume, change_root
 from apiserver.nodes.runtimes.sandbox.seccomp import leave_keyring
 
 
-class Program(NamedTuple):
-    """A program to start. It is passed on as JSON.
+class ProcessSpec(NamedTuple):
+    """The specification of a process to start. It is passed as JSON.
 
-    user, group  the ids that the program sees as its own; its rights are those of the user who runs the node
-    volumes      None: it keeps the current root directory
-    files        contents by path, such as /etc/resolv.conf
-    terminal     it gets a new terminal. Its standard input is a unix socket, through which our end of the terminal is sent
-    read_only    it can only write to its volumes
-    oom_score    see ContainerConfig; an ordinary user can only raise it
-    hidden       files and directories that it cannot read, except in volumes; see kvcluster/process/private_dir.py
+    Attributes:
+        user: The UID that the process sees. Its privileges are those of the user who runs the node.
+        group: The GID that the process sees.
+        volumes: With None, the process keeps the current root directory.
+        files: File contents by path, such as /etc/resolv.conf.
+        terminal: Allocates a terminal. Stdin is then a unix socket, through which the parent's end is sent.
+        read_only: Limits writes to the volumes.
+        oom_score: See ContainerConfig. An unprivileged user can only raise it.
+        hidden: Paths that it cannot read, except in volumes; see kvcluster/process/private_dir.py.
     """
 
     command: list[str]
@@ -51,15 +53,15 @@ class Program(NamedTuple):
         return json.dumps(self, default=dict).encode()
 
 
-def decode_program(data: bytes) -> Program:
-    program = Program(*json.loads(data))
-    return program._replace(volumes=None if program.volumes is None else [Volume(*each) for each in program.volumes])
+def decode_spec(data: bytes) -> ProcessSpec:
+    spec = ProcessSpec(*json.loads(data))
+    return spec._replace(volumes=None if spec.volumes is None else [Volume(*each) for each in spec.volumes])
 
 
-class Streams(NamedTuple):
-    """Descriptors for a new program. trouble: gets the error, as JSON [number, text, file], if the program cannot be started."""
+class LaunchFds(NamedTuple):
+    """The descriptors of a new process. If it cannot start, `trouble` gets the error as JSON: [errno, message, file]."""
 
-    program: int
+    spec: int
     stdin: int
     stdout: int
     stderr: int
@@ -67,9 +69,10 @@ class Streams(NamedTuple):
 
 
 class Allowed(NamedTuple):
-    """What a program can use without namespaces. writable, readable: open files and directories. hidden: paths.
+    """The files that a workload may use without namespaces.
 
-    It can read all files that are not hidden. What is in readable or writable directories is not hidden.
+    It can read all files except the paths in `hidden`. The open files and directories in `readable` and `writable` are
+    never hidden.
     """
 
     writable: Sequence[int]
@@ -81,47 +84,50 @@ class Allowed(NamedTuple):
         return *self.writable, *self.readable
 
 
-def run(streams: Streams, namespaces: dict[int, int], allowed: Allowed | None = None) -> NoReturn:
-    """Runs the program that streams.program contains, in this process. namespaces: descriptors by kind, to enter first.
+def run(streams: LaunchFds, namespaces: dict[int, int], allowed: Allowed | None = None) -> NoReturn:
+    """Executes the ProcessSpec that `streams.spec` contains, in this process.
 
-    allowed: None for all files that this process can use.
+    Args:
+        streams: The descriptors of the process.
+        namespaces: The namespaces to enter first, as descriptors by kind.
+        allowed: The files that it may use. With None, it may use all that this process can.
     """
     try:
-        with open(streams.program, "rb") as file:
+        with open(streams.spec, "rb") as file:
             file.seek(0)
-            program = decode_program(file.read())
+            spec = decode_spec(file.read())
         close_others(*streams, *namespaces.values(), *(allowed.opened if allowed else ()))
-        if program.oom_score > 0:
-            _raise_oom_score(program.oom_score)
+        if spec.oom_score > 0:
+            _raise_oom_score(spec.oom_score)
         _take_streams(streams)
         if allowed is None:  # else the supervisor has forbidden to use keys
             leave_keyring()
         sys.meta_path.clear()  # from now on, a container may have replaced the files of Python's modules
         for kinds, descriptor in namespaces.items():
             kernel.enter(descriptor, kinds)
-        if program.volumes is not None:
-            change_root(program.volumes, dict(program.files), program.hidden, read_only=program.read_only)
-        if program.terminal:
+        if spec.volumes is not None:
+            change_root(spec.volumes, dict(spec.files), spec.hidden, read_only=spec.read_only)
+        if spec.terminal:
             _take_terminal()
         if namespaces:
             kernel.give_up_mounting()
         if allowed is not None:
-            kernel.give_up_machine()
-            terminal = [0] if program.terminal else []
+            kernel.drop_host_capabilities()
+            terminal = [0] if spec.terminal else []
             kernel.restrict_files(
                 [*allowed.writable, *terminal],
                 chain(allowed.readable, _open_all_but([*map(os.path.realpath, allowed.hidden)])),
             )
             for descriptor in allowed.opened:
                 os.close(descriptor)
-        if program.user or program.group:
-            _change_user(program.user, program.group)
+        if spec.user or spec.group:
+            _change_user(spec.user, spec.group)
         if namespaces:
             ignore_unknown_owners()
         with contextlib.suppress(OSError):
-            os.makedirs(program.directory, exist_ok=True)
-        os.chdir(program.directory)
-        os.execve(_find(program.command[0], program.env.get("PATH", os.defpath)), program.command, program.env)
+            os.makedirs(spec.directory, exist_ok=True)
+        os.chdir(spec.directory)
+        os.execve(_find(spec.command[0], spec.env.get("PATH", os.defpath)), spec.command, spec.env)
     except BaseException as error:
         if isinstance(error, OSError):
             problem = [error.errno, error.strerror, os.fsdecode(error.filename or "")]
@@ -173,7 +179,7 @@ def _find(name: str, path: str) -> str:
     raise FileNotFoundError(errno.ENOENT, "executable file not found in $PATH", name)
 
 
-def _take_streams(streams: Streams) -> None:
+def _take_streams(streams: LaunchFds) -> None:
     os.setsid()
     for number, descriptor in enumerate((streams.stdin, streams.stdout, streams.stderr)):
         os.dup2(descriptor, number)
@@ -192,7 +198,7 @@ def _take_terminal() -> None:
 
 
 def send_terminal(through: int) -> int:
-    """Opens a terminal. Sends the end of its user through a unix socket, and returns the end of the program."""
+    """Opens a pseudo-terminal. Sends the master through a unix socket, and returns the slave."""
     end, its_end = os.openpty()
     with socket.socket(fileno=os.dup(through)) as receiver:
         socket.send_fds(receiver, [b"terminal"], [end])
@@ -201,7 +207,7 @@ def send_terminal(through: int) -> int:
 
 
 def _change_user(user: int, group: int) -> None:
-    """Makes the program see other ids as its user and group. To the program, all other files belong to `nobody`."""
+    """Maps the UID and GID that the process sees. All other files appear to belong to `nobody`."""
     outer_user, outer_group = os.getuid(), os.getgid()
     kernel.unshare(kernel.NEW_USERS)
     for name, text in (

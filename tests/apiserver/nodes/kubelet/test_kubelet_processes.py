@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.client import Client, LoopClock, Object
-from apiserver.cluster.machine import open_machine
+from apiserver.cluster.node_host import open_node_host
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.nodes.runtimes import missing_packages
 from apiserver.nodes.runtimes.cri import ImageArchives
@@ -45,7 +45,7 @@ async def kubelet(api, request, monkeypatch) -> AsyncIterator[Kubelet]:
     async with AsyncExitStack() as stack:
         stack.callback(shutil.rmtree, directory)
         try:
-            machine = await stack.enter_async_context(open_machine(request.param))
+            machine = await stack.enter_async_context(open_node_host(request.param))
         except NamespacesRejectedError as rejected:
             pytest.skip(f"this machine rejects namespaces: {rejected}")
         address = await stack.enter_async_context(machine.network.node_address())

@@ -1,0 +1,180 @@
+"""Determines the behavior of simulated containers: when they start, become ready and exit.
+
+    image and command ─► pod annotations ─► test rules, the newest last ─► a Behavior for each container
+
+An unknown command runs forever if the pod's restartPolicy is Always. Otherwise the pod is meant to complete, like that
+of a Job, and the command succeeds after one second. Unknown init containers succeed at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
+from functools import lru_cache
+from math import inf
+from typing import Any, NamedTuple
+
+from apiserver.client import Object
+from apiserver.nodes.pods import ActionFailure, reject_image
+from apiserver.nodes.simulated.annotations import (
+    COMPLETE_AFTER,
+    EXIT_CODE,
+    PREFIX,
+    SIMULATE,
+    START_AFTER,
+    TERMINATE_AFTER,
+    TERMINATION_CODE,
+    annotation_of,
+    exit_code_of,
+    seconds_of,
+)
+from apiserver.nodes.simulated.command_outcomes import ENDLESS, Exit, find_end
+from apiserver.nodes.simulated.image_names import is_missing, not_found
+
+SUCCESS = Exit(0.0)
+SOON = Exit(1.0)
+TERMINATED = Exit(0.0, 143)
+"""The exit of a process that does not handle SIGTERM."""
+
+
+class Behavior(NamedTuple):
+    """The behavior of one container.
+
+    Attributes:
+        end: How it exits on its own.
+        on_term: How it exits after SIGTERM. It is killed if this takes longer than the grace period.
+        start_s: The delay before the pod creates its containers. With inf, it waits until another rule applies.
+        pull_failure: Why its image cannot be pulled.
+        is_ready: The result of its readiness probe.
+        once_for: The rule that makes it exit only once. With None, it exits after every start.
+    """
+
+    end: Exit
+    on_term: Exit = TERMINATED
+    start_s: float = 0.0
+    pull_failure: ActionFailure | None = None
+    is_ready: bool = True
+    once_for: Hashable = None
+
+
+class Override(NamedTuple):
+    """The change to a Behavior that a rule or the annotation nodes.kvcluster/simulate makes.
+
+    Attributes:
+        fields: The new values of Behavior's fields.
+        is_once: Whether each container exits only once.
+    """
+
+    fields: Mapping[str, Any]
+    is_once: bool = False
+
+
+class ScopedOverride(NamedTuple):
+    """An Override for one pod. `key` identifies the rule. `container` is a name, or "" for all of spec.containers."""
+
+    key: Hashable
+    override: Override
+    container: str = ""
+
+
+HOLD = Override({"start_s": inf})
+KEEP_RUNNING = Override({"end": ENDLESS})
+NOT_READY = Override({"end": ENDLESS, "is_ready": False})
+
+
+def crash(exit_code: int, reason: str = "") -> Override:
+    return Override({"end": Exit(0.0, exit_code, reason)})
+
+
+def end_once(exit_code: int) -> Override:
+    return Override({"end": Exit(0.0, exit_code)}, is_once=True)
+
+
+def fail_pulls(message: str = "") -> Override:
+    """Makes image pulls fail with this registry error. With "", the image is not found."""
+    return Override({"pull_failure": ActionFailure("", message)})
+
+
+SIMULATIONS: dict[str, Callable[[Object], Override]] = {
+    "hold": lambda pod: HOLD,
+    "keep-running": lambda pod: KEEP_RUNNING,
+    "not-ready": lambda pod: NOT_READY,
+    "fail": lambda pod: end_once(exit_code_of(pod, 1)),
+    "finish": lambda pod: end_once(0),
+    "crash-loop": lambda pod: crash(exit_code_of(pod, 1)),
+    "out-of-memory": lambda pod: crash(137, "OOMKilled"),
+    "image-pull-error": lambda pod: fail_pulls(),
+}
+"""The values of the annotation nodes.kvcluster/simulate."""
+
+
+def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container[object] = ()) -> dict[str, Behavior]:
+    """Returns the behavior of each container by name. `rules` are oldest first; `done` has the used (rule, container)
+    pairs.
+    """
+    spec = pod["spec"]
+    unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else SOON
+    behaviors = {each["name"]: _behavior_of(each, unknown) for each in spec["containers"]}
+    main = tuple(behaviors)
+    for each in spec.get("initContainers") or ():
+        behaviors[each["name"]] = _behavior_of(each, ENDLESS if each.get("restartPolicy") == "Always" else SUCCESS)
+    for each in spec.get("ephemeralContainers") or ():
+        behaviors[each["name"]] = _behavior_of(each, ENDLESS)
+    annotations = pod["metadata"].get("annotations")
+    if annotations and any(name.startswith(PREFIX) for name in annotations):
+        behaviors |= {name: _annotated(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
+        rules = (*_simulated(pod), *rules)
+    for rule in rules:
+        for name in [rule.container] if rule.container else main:
+            if name in behaviors and (rule.key, name) not in done:
+                behaviors[name] = behaviors[name]._replace(**_fields(rule))
+    return behaviors
+
+
+def _behavior_of(container: Object, unknown: Exit) -> Behavior:
+    words = (*(container.get("command") or ()), *(container.get("args") or ()))
+    return _default_behavior(container.get("image", ""), words, unknown)
+
+
+@lru_cache(maxsize=1024)  # called for each change of a pod
+def _default_behavior(image: str, words: tuple[str, ...], unknown: Exit) -> Behavior:
+    """`words` are command and args, or () for the image's entrypoint. `unknown` is the exit of an unknown command."""
+    pull_failure = reject_image(image)
+    if pull_failure is None and is_missing(image):
+        pull_failure = ActionFailure("", not_found(image))
+    end = (
+        find_end(image, words) if words or unknown is not SUCCESS else None
+    )  # init containers follow only their command
+    return Behavior(end or unknown, pull_failure=pull_failure)
+
+
+def _annotated(pod: Object, behavior: Behavior, *, is_server: bool) -> Behavior:
+    """Applies the pod's annotations to a behavior. `is_server` tells whether the pod is meant to run forever."""
+    end, on_term = behavior.end, behavior.on_term
+    complete_s, term_s = seconds_of(pod, COMPLETE_AFTER), seconds_of(pod, TERMINATE_AFTER)
+    if complete_s is not None and not is_server:
+        end = Exit(complete_s)
+    if annotation_of(pod, EXIT_CODE):
+        end = end._replace(exit_code=exit_code_of(pod))
+    on_term = Exit(term_s or 0.0, exit_code_of(pod, TERMINATED.exit_code, TERMINATION_CODE))
+    return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)
+
+
+def _simulated(pod: Object) -> Iterator[ScopedOverride]:
+    name = annotation_of(pod, SIMULATE)
+    if name in SIMULATIONS:
+        yield ScopedOverride((SIMULATE, name, exit_code_of(pod)), SIMULATIONS[name](pod))
+
+
+def _fields(rule: ScopedOverride) -> Mapping[str, Any]:
+    """Returns the Behavior fields that a rule changes. If several rules set the exit, the last one wins."""
+    fields, is_once = rule.override
+    return {**fields, "once_for": rule.key if is_once else None} if "end" in fields else fields
+
+
+def find_mistakes(pod: Object) -> Iterator[str]:
+    """Yields a message for each invalid annotation of the pod. Such annotations have no effect."""
+    name, seconds = annotation_of(pod, SIMULATE), annotation_of(pod, START_AFTER)
+    if name and name not in SIMULATIONS:
+        yield f"{SIMULATE}: {name!r} is unknown; there are: {', '.join(SIMULATIONS)}"
+    if seconds and seconds_of(pod, START_AFTER) is None:
+        yield f"{START_AFTER}: {seconds!r} is not a number of seconds"

@@ -1,9 +1,9 @@
-"""The server processes that benchmarks/apiserver.py compares: `python -m benchmarks.api_process ours|bare PORT [BYTES…]`
+"""The servers that benchmarks/apiserver.py compares: `python -m benchmarks.api_process ours|bare PORT [BYTES…]`
 
 ours: the API server with a store of one member in the same process, like `apiserver up`, but without controllers. bare:
 aiohttp's low-level server with a handler that returns constants. GET /N returns as many bytes as the N-th of BYTES.
 
-Both use uvloop and only the first processor.
+Both use uvloop and only the first CPU.
 BENCH_PROFILE=file writes a profile of our server. BENCH_NO_GC=1 disables the garbage collector.
 """
 

@@ -1,4 +1,4 @@
-"""Measures gets, lists, creates, patches and watches of the API server.
+"""Benchmarks the API server: gets, lists, creates, patches and watches.
 
     python -m benchmarks.apiserver [PAIRS [WORK]]       # about three minutes with 3 pairs; writes results/apiserver.json
 
@@ -6,7 +6,7 @@ WORK: get, list, create, patch, watch or sync (an informer that starts); all of 
 
 The first four are compared with a bare aiohttp server, whose handler returns a constant of the same size. Each pair of
 runs starts both servers again (benchmarks/api_process.py). The results are the ratio of the throughputs, and the
-server's CPU time per request. The load generator runs in this process, on another processor.
+server's CPU time per request. The load generator runs in this process, on another CPU.
 
 The cost of a watch is the additional CPU time that the same patches need with watchers, divided by the number of
 delivered events.
@@ -52,8 +52,8 @@ class Figures(NamedTuple):
 def server(kind: str, *sizes: int, python: str = sys.executable) -> Iterator[Server]:
     """Runs "ours" or "bare". sizes: those of the constants that the bare server returns. python: has the packages installed."""
     port = free_port()
-    program = Path(__file__).with_name("api_process.py")
-    command = [python, "-P", str(program), kind, str(port), *map(str, sizes)]
+    script = Path(__file__).with_name("api_process.py")
+    command = [python, "-P", str(script), kind, str(port), *map(str, sizes)]
     with running(kind, [command], [port], "/readyz") as started:
         yield started
 

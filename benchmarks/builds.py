@@ -33,7 +33,7 @@ class Cost(NamedTuple):
 
 
 def measure(python: str, work: str) -> dict[str, Cost]:
-    """The costs of each work, with a store and then with an API server that `python` runs."""
+    """Returns the cost of each workload, on a store and then on an API server that `python` runs."""
     found = {}
     for name, plan in PLANS.items():
         if work not in name:

@@ -1,8 +1,8 @@
-"""Starts whole control planes, ours and Kubernetes' own, for benchmarks that compare them.
+"""Starts complete control planes, ours and upstream Kubernetes, for comparative benchmarks.
 
     python tools/binaries kube-apiserver kube-controller-manager kube-scheduler     # needs micromamba, conda or pixi
 
-installs Kubernetes' own. Its store is the etcd 3.5.1 of the other benchmarks, in memory.
+installs the upstream binaries. Their store is the in-memory etcd 3.5.1 of the other benchmarks.
 """
 
 from __future__ import annotations
@@ -24,9 +24,12 @@ from kvcluster.security.pki import issue_client, issue_serving, make_authority, 
 
 
 class ControlPlane:
-    """kubeconfig: for an administrator. pids: returns its processes, which may come and go.
+    """A running control plane.
 
-    before_s: CPU time that does not count.
+    Args:
+        kubeconfig: An administrator's kubeconfig.
+        pids: Returns its current processes.
+        before_s: CPU seconds to exclude from the measurement.
     """
 
     def __init__(self, kubeconfig: Path, pids: Callable[[], Collection[int]], before_s: float = 0.0) -> None:
@@ -47,7 +50,7 @@ class ControlPlane:
 
 
 def processes_of(root: int) -> list[int]:
-    """A process and all that it has started."""
+    """Returns a process and all its descendants."""
     parents = {}
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -115,11 +118,11 @@ def kubernetes() -> Iterator[ControlPlane]:
             stop(processes)
 
 
-def _find(program: str) -> str:
+def _find(binary: str) -> str:
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}"
-    found = shutil.which(program, path=path)
+    found = shutil.which(binary, path=path)
     if found is None:
-        raise RuntimeError(f"{program} is missing: {sys.executable} tools/binaries {program}")
+        raise RuntimeError(f"{binary} is missing: {sys.executable} tools/binaries {binary}")
     return found
 
 

@@ -35,17 +35,17 @@ NAMES = tuple(f"go_{work}" for work in WORKS)
 
 
 def build(directory: Path) -> Path:
-    """Builds the client and returns the path of the program. Raises CalledProcessError."""
-    program = directory / "go_client"
+    """Builds the client and returns the path of the binary. Raises CalledProcessError."""
+    binary = directory / "go_client"
     options = {"GOPATH": "/usr/share/gocode", "GOCACHE": str(directory / "cache"), **os.environ, "GO111MODULE": "off"}
-    subprocess.run(["go", "build", "-o", str(program), str(SOURCE)], env=options, check=True)
-    return program
+    subprocess.run(["go", "build", "-o", str(binary), str(SOURCE)], env=options, check=True)
+    return binary
 
 
-async def _measure(program: Path, work: str, server: Server) -> Figures:
+async def _measure(binary: Path, work: str, server: Server) -> Figures:
     before_s = server.cpu_s()
     process = await asyncio.create_subprocess_exec(
-        str(program), server.endpoint, work, str(SECONDS), stdout=subprocess.PIPE
+        str(binary), server.endpoint, work, str(SECONDS), stdout=subprocess.PIPE
     )
     output, _ = await process.communicate()
     if process.returncode:
@@ -60,9 +60,9 @@ def main(pairs: int = 3, python: str = sys.executable) -> None:
         print("skipped: the Go client needs a Go compiler", file=sys.stderr)
         return
     with tempfile.TemporaryDirectory(prefix="bench-go-") as directory:
-        program = build(Path(directory))
+        binary = build(Path(directory))
         for work, title in WORKS.items():
-            measure = partial(_measure, program, work)
+            measure = partial(_measure, binary, work)
             ours = partial(kvcluster_server, python=python)
             run_pairs(f"go_{work}", title, measure, pairs, ours, etcd_server)
 

@@ -1,9 +1,9 @@
 """Measures how the CPU time of the server grows with the number of keys and watchers, for our server and etcd 3.5.1.
 
     python -m benchmarks.growth          # about four minutes; writes results/growth.json and docs/growth.png
-    python -m benchmarks.growth draw     # only draws the picture again
+    python -m benchmarks.growth draw     # only draws the plot again
 
-The picture shows the CPU time per put, get and range with 1,000 to 1,000,000 keys, and per put with 10 to 50,000
+The plot shows the CPU time per put, get and range with 1,000 to 1,000,000 keys, and per put with 10 to 50,000
 watchers. The cost should be constant, or grow with the logarithm of the number, which is a straight line in the
 picture.
 """

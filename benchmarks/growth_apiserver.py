@@ -1,9 +1,9 @@
 """Measures how the API server's CPU time and memory grow with the number of objects and watchers.
 
     python -m benchmarks.growth_apiserver         # about five minutes; writes results/ and docs/growth-apiserver.png
-    python -m benchmarks.growth_apiserver draw    # only draws the picture again
+    python -m benchmarks.growth_apiserver draw    # only draws the plot again
 
-The picture shows the CPU time per request with 1,000 to 100,000 ConfigMaps, the memory, and the CPU time per patch with
+The plot shows the CPU time per request with 1,000 to 100,000 ConfigMaps, the memory, and the CPU time per patch with
 1 to 1,000 watchers that receive every patch. The store is in the same process. The cost of a request should be
 constant, or grow with the logarithm of the number.
 """

@@ -1,7 +1,6 @@
-"""A load generator for HTTP/1.1 that needs little CPU time: it sends prepared bytes, and parses as little as possible.
+"""A low-overhead HTTP/1.1 load generator: it sends prepared bytes, and parses as little as possible.
 
-It understands only the responses of the servers in these benchmarks: those with Content-Length, long lists, whose end it
-finds, and watches, whose lines it counts.
+It understands only the responses in these benchmarks: bodies with Content-Length, chunked lists, and watches.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Measures how fast pods start on real nodes, and what they cost in addition to their programs: `python -m benchmarks.nodes`
+"""Measures pod startup latency and per-pod overhead on real nodes: `python -m benchmarks.nodes`
 
 Prints a table with these rows:
 
-    first answer of a new cluster       from the start of the cluster until one of three replicas answers HTTP
+    first response of a new cluster     from the start of the cluster until one of three replicas serves HTTP
     50 pods are ready                   from the creation of a Deployment with 50 replicas until all are ready
-    memory per pod, beside its program  kernel memory for its network and its files
-    idle kubelets with 50 pods          share of a processor for three kubelets and their requests to the API server
+    memory overhead per pod             kernel memory for its network and its files
+    idle kubelets with 50 pods          share of a core for three kubelets and their API requests
     throughput lost through a Service   compared with a direct connection from pod to pod
 
-Run it on a machine without other work: the pods share the processors with everything else, and the memory is that of
-the whole machine. Loading Python modules is not included.
+Run it on an idle host: the pods share the CPUs with everything else, and memory is measured host-wide. Import time is
+not included.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ def _kernel_kb() -> int:
 
 
 async def _measure_idle() -> float:
-    """Returns the share of a processor that this process needs, after everything has started."""
+    """Returns the share of a core that this process needs, after everything has started."""
     await asyncio.sleep(SETTLE_S)
     busy_s = time.process_time()
     await asyncio.sleep(IDLE_S)
@@ -141,14 +141,14 @@ async def main() -> None:
         client = cluster.client()
         await client.create(DEPLOYMENTS, _deployment("few", 3))
         await _wait_ready(client, 1)
-        _print_row("first answer of a new cluster", f"{time.perf_counter() - started:.2f} s")
+        _print_row("first response of a new cluster", f"{time.perf_counter() - started:.2f} s")
         await _wait_ready(client, 3)
         before_kb, started = _kernel_kb(), time.perf_counter()
         await client.create(DEPLOYMENTS, _deployment("many", MANY))
         await _wait_ready(client, 3 + MANY)
         _print_row(f"{MANY} pods are ready", f"{time.perf_counter() - started:.1f} s")
         each_mb = (_kernel_kb() - before_kb) / MANY / 1024
-        _print_row("memory per pod, beside its program", f"{each_mb:.1f} MB")
+        _print_row("memory overhead per pod", f"{each_mb:.1f} MB")
         idle = await _measure_idle()
         _print_row(f"idle kubelets with {MANY} pods", f"{idle - without_nodes:.1%}")
         _print_row("the rest of the idle cluster", f"{without_nodes:.1%}")

@@ -1,4 +1,4 @@
-"""Runs the benchmarks of `make bench` and updates the tables in benchmarks/README.md: `python -m benchmarks.run [PAIRS]`
+"""Runs `make bench` and updates the tables in benchmarks/README.md: `python -m benchmarks.run [PAIRS]`
 
 Takes about twelve minutes with the default of 3 pairs. A benchmark that fails keeps its old results, and is named at
 the end.
@@ -19,7 +19,7 @@ from benchmarks import apiserver, embedded, go_client, isolation, list_pods, mem
 from benchmarks.pairs import RESULTS, write_table
 
 
-def _processor() -> str:
+def _cpu_model() -> str:
     try:
         lines = Path("/proc/cpuinfo").read_text().splitlines()
     except OSError:
@@ -36,7 +36,7 @@ def _load(name: str) -> dict[str, Any] | None:
 def build_table() -> str:
     """The tables of benchmarks/README.md, from results/*.json."""
     lines = [
-        f"{datetime.date.today().isoformat()}, {_processor()}, CPython {platform.python_version()}, "
+        f"{datetime.date.today().isoformat()}, {_cpu_model()}, CPython {platform.python_version()}, "
         f"{platform.system()} {platform.release().split('-')[0]}; etcd 3.5.1.",
         "",
         "| work | ours /s | etcd /s | ratio: median of pairs | pairs | server CPU per unit, ratio | p99 ms, ours / etcd |",

@@ -1,4 +1,4 @@
-"""Measures what a cluster with thousands of simulated nodes costs: `apiserver up`, or Kubernetes' own control plane.
+"""Scalability benchmark with thousands of simulated nodes, on `apiserver up` or an upstream control plane.
 
     python -m benchmarks.scale                          # 500 to 5,000 nodes, and 50,000 pods on them; takes minutes
     python -m benchmarks.scale --nodes 1000 --pods 10000 --flags=--processes
@@ -6,7 +6,7 @@
     python -m benchmarks.scale --kubernetes             # Kubernetes' own control plane, with our nodes
 
 For each number of nodes it prints the CPU time until all are ready. On the first one, a Deployment of 5,000 pods is created,
-scaled to 0 and back. On the last one, it prints the share of a processor that the idle cluster needs, the CPU time of each pod of
+scaled to 0 and back. On the last one, it prints the share of a core that the idle cluster needs, the CPU time of each pod of
 Deployments of 2,000 until it runs, and the memory. CPU time and memory are those of all processes of the cluster. What the
 cluster needs when it is idle is subtracted from the CPU time of pods, because it depends on how long other work delays them.
 """
@@ -27,7 +27,7 @@ from apiserver.cluster.waiting import follow, wait_for
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.memory_up import NAMESPACE, build_deployment
 from benchmarks.servers import stop
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 PODS_OF_A_DEPLOYMENT = 2_000
 SCALED = 5_000
@@ -36,13 +36,13 @@ SETTLE_S = 15.0
 """Until the events of the registration are written, and all nodes have renewed their leases once."""
 IDLE_S = 30.0
 QUIET_S, QUIET_SHARE = 1.0, 0.1
-"""A cluster has finished its work if it needs, for so long, at most this share of a processor more than an idle one."""
+"""A cluster has finished its work if it needs, for so long, at most this share of a core more than an idle one."""
 DEPLOYMENTS = "apps/v1/deployments"
 
 
 @contextmanager
 def kubernetes_with(nodes: int) -> Iterator[ControlPlane]:
-    """Kubernetes' own control plane, and the nodes from `apiserver nodes`. What it needs until it answers does not count."""
+    """Kubernetes' own control plane, and the nodes from `apiserver nodes`. Its start-up CPU time is excluded."""
     with kubernetes() as plane:
         command = [sys.executable, "-P", "-m", "apiserver", "nodes", f"--kubeconfig={plane.kubeconfig}"]
         process = subprocess.Popen([*command, f"--count={nodes}", "--first=0"], stdout=subprocess.DEVNULL)
@@ -80,7 +80,7 @@ class Pods:
         self._plane = plane
         self._report = report
         self.idle_share = 0.0
-        """The share of a processor that the cluster needs without changes."""
+        """The share of a core that the cluster needs without changes."""
         self._running = 0
         self._changed = asyncio.Event()
 
@@ -103,7 +103,7 @@ class Pods:
             await self._changed.wait()
 
     async def _until_quiet(self) -> None:
-        """Events about pods may be written long after these run. They are a part of their price, not of that of the next ones."""
+        """Events about pods may be written long after these run. Their cost belongs to these pods, not the next ones."""
         while True:
             busy_s = self._plane.cpu_s()
             await asyncio.sleep(QUIET_S)
@@ -156,7 +156,7 @@ async def following(
         try:
             yield pods
         finally:
-            await end_tasks([task])
+            await cancel_tasks([task])
 
 
 async def measure(plane: ControlPlane, nodes: int, options: Any, report: Report) -> None:

@@ -6,7 +6,7 @@ Both commits are installed in new environments, as users do it. The compiled bui
 Kubernetes' own API server if `tools/binaries` has installed it.
 
 A shared machine is a third faster in one minute than in the next. So the versions get their pods at the same time, on the same
-processor: then the ratio of their CPU times varies by a few percent. In the other measurements they take turns.
+core: then the ratio of their CPU times varies by a few percent. In the other measurements they take turns.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def measure_nodes(pythons: Pythons, reports: Reports) -> None:
 
 
 async def measure_pods(pythons: Pythons, reports: Reports) -> None:
-    """All versions at the same time, on one processor."""
+    """All versions at the same time, on one core."""
     together = asyncio.Barrier(len(pythons))
 
     async def measure(plane: ControlPlane, report: Report, *, scales: bool) -> None:
@@ -242,8 +242,8 @@ def main(before: str) -> None:
             pythons["compiled"] = str(COMPILED)
         (directory / "tests").mkdir()
         reports = measure_all(pythons, directory / "tests")
-    write("scale", {"work": "scale", "processors": os.cpu_count(), **reports})
-    head = f"{datetime.date.today().isoformat()}, {os.cpu_count()} processors. *Before* is commit {before}."
+    write("scale", {"work": "scale", "cpus": os.cpu_count(), **reports})
+    head = f"{datetime.date.today().isoformat()}, {os.cpu_count()} CPUs. *Before* is commit {before}."
     write_table("scale", "\n".join([head, "", *table_rows(reports)]))
 
 

@@ -1,11 +1,11 @@
 """Measures how many pods the scheduler binds per second, with the workloads of Kubernetes' scheduler_perf.
 
-    python -m benchmarks.scheduler [WORK [NODES [PODS]]]   # all works, or one
+    python -m benchmarks.scheduler [WORK [NODES [PODS]]]   # all workloads, or one
     python -m benchmarks.scheduler basic 5000 --profile    # where the CPU time goes
     python -m benchmarks.scheduler growth                  # CPU time with 100 to 5,000 nodes: docs/growth-scheduler.png
     python -m benchmarks.scheduler requests [PODS]         # how much 20,000 unschedulable pods slow down other requests
 
-Prints a line of JSON for each work. pods_per_s counts from the first creation of a pod to the last binding, so it
+Prints a line of JSON for each workload. pods_per_s counts from the first creation of a pod to the last binding, so it
 includes the work of the API server. pods_per_cpu_s is the number of pods per second of CPU time, which is more reliable
 on a busy machine; store, API server and scheduler run in this process. p99_ms is the time from a pod's creation to its
 binding.
@@ -83,7 +83,7 @@ def _spread(when: str) -> Callable[[str], Object]:
 
 
 def _with_claim(name: str) -> Object:
-    """The pod "pod-7" uses the claim "pod-7", which requests a device."""
+    """The pod "pod-7" uses the ResourceClaim "pod-7", which requests a device."""
     return pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": name}])
 
 
@@ -296,7 +296,7 @@ async def measure_requests(backlog: int) -> Object:
 
 
 def run(work: Work, *, profile: bool = False) -> Object:
-    """Measures one work and prints the results. profile: also prints a profile of the CPU time."""
+    """Measures one workload and prints the results. profile: also prints a profile of the CPU time."""
     profiler = cProfile.Profile() if profile else None
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         found = runner.run(measure(work, profiler))
@@ -307,7 +307,7 @@ def run(work: Work, *, profile: bool = False) -> Object:
 
 
 def _best_pods_per_cpu_s(name: str, nodes: int) -> float:
-    """The better of two runs, because other programs can only slow a run down. With anti-affinity, each node gets one pod."""
+    """The better of two runs, because other processes can only slow a run down. With anti-affinity, each node gets one pod."""
     work = WORKS[name]._replace(nodes=nodes, pods=min(nodes * 9 // 10, 900) if name == "anti_affinity" else 900)
     return max(float(run(work)["pods_per_cpu_s"]) for _ in range(2))
 

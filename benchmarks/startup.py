@@ -2,8 +2,8 @@
 
     python -m benchmarks.startup [PAIRS]
 
-The time ends when every member has answered a linearizable read, so it includes the election. Each member gets a new
-request every PAUSE_S until it answers. The modules of Python are compiled before, like those of an installed package.
+The time ends when every member has served a linearizable read, so it includes the election. Each member gets a new
+request every PAUSE_S until it responds. The modules of Python are compiled before, like those of an installed package.
 
 etcd spends most of the time waiting for its election, for a random time between 0.1 and 1 s. Therefore RUNS times as
 many pairs are measured as requested.
@@ -34,7 +34,7 @@ READ = pb.RangeRequest(key=b"x").SerializeToString()
 
 
 def is_ready(port: int) -> bool:
-    """Whether the member answers a linearizable read now."""
+    """Whether the member serves a linearizable read now."""
     outcomes: list[Outcome] = []
     connection = ClientConnection()
     connection.call_unary("/etcdserverpb.KV/Range", READ, outcomes.append)
@@ -53,7 +53,7 @@ def is_ready(port: int) -> bool:
 
 
 def start_ms(commands: list[list[str]], ports: list[int]) -> float:
-    """Starts the processes, and returns the milliseconds until all answer."""
+    """Starts the processes, and returns the milliseconds until all respond."""
     started = time.perf_counter()
     processes = [
         subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for command in commands
@@ -62,7 +62,7 @@ def start_ms(commands: list[list[str]], ports: list[int]) -> float:
         for port in ports:
             while not is_ready(port):
                 if time.perf_counter() - started > TIMEOUT_S:
-                    raise RuntimeError(f"no answer within {TIMEOUT_S:.0f} s")
+                    raise RuntimeError(f"no response within {TIMEOUT_S:.0f} s")
                 time.sleep(PAUSE_S)
         return (time.perf_counter() - started) * 1e3
     finally:
@@ -96,7 +96,7 @@ def _measure(name: str, members: int, pairs: int) -> dict[str, Any]:
     rows = [(start_ours(members), start_etcd(members)) for _ in range(pairs)]
     ours, etcd = (round(statistics.median(row[n] for row in rows)) for n in (0, 1))
     ratio = statistics.median(row[0] / row[1] for row in rows)
-    title = f"process start to the first answer, {members} member{'s' if members > 1 else ''}"
+    title = f"process start to the first response, {members} member{'s' if members > 1 else ''}"
     summary = {
         "work": name, "title": title, "unit": "ms", "python": platform.python_version(), "pairs": pairs,
         "ours": ours, "etcd": etcd, "ratio": ratio, "ratios": [round(a / b, 3) for a, b in rows],

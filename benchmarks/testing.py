@@ -1,4 +1,4 @@
-"""Measures what a test pays for its own store or Kubernetes cluster: `make bench-tests`, `python -m benchmarks.testing [RUNS]`
+"""Measures the per-test cost of a fake cluster or etcd: `make bench-tests`, `python -m benchmarks.testing [RUNS]`
 
 Prints a table with the CPU time and the elapsed time of each step, each the median of RUNS measurements. The last row
 is the start of an etcd process, for comparison; its CPU time is not measured, because it mostly waits for its own
@@ -57,7 +57,7 @@ ROWS = {
     "reset": "reset to 20 objects",
     "reset_1000": "reset to 1,000 objects",
     "pod": "reset, and a pod until it is Running",
-    "etcd": "start of an etcd 3.5.1 process, to its first answer",
+    "etcd": "start of an etcd 3.5.1 process, to its first response",
 }
 Found = dict[str, list[Took]]
 

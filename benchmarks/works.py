@@ -1,4 +1,4 @@
-"""Measures puts, reads, transactions and watches on our server and on etcd 3.5.1: `python -m benchmarks.works [NAME [PAIRS]]`
+"""Benchmarks KV and watch workloads on our server and etcd 3.5.1: `python -m benchmarks.works [NAME [PAIRS]]`
 
 WORKS lists the workloads. Most have 32 callers on 4 connections and values of 256 bytes; reads are
 linearizable. The load comes from kvcluster.bench, like that of `kvcluster bench`, which can measure any server.

@@ -1,21 +1,21 @@
-"""Client of a member in this process: implements interface.Client without sockets, and mostly without protobuf.
+"""The embedded client: calls an in-process member without sockets, and mostly without protobuf (upstream: v3client).
 
 Frequent calls (get, range, put, delete, put_if, delete_if, watch) go straight to the member. The others go through the method
 table that also serves the sockets, so that the same code checks them.
 
 For every call the client asks `find` which member to use: a fixed one, or the current leader (kvcluster.cluster decides). `find`
-returns a shell: the member and the driver that runs it (server.Driver).
+returns a MemberHost: the member and the driver that runs it (server.Driver).
 
 Watches receive their events from the member's watch hub. If a reader is slow, its bounded queue fills up, and the hub serves the
 watcher from the history later. `move_watches` moves watchers to another member, from the next revision they need, so nothing is
-lost or repeated. Without another member they wait.
+lost or duplicated. Without another member they wait.
 
 If the member is the only voter and leads, reads need no barrier: everything acknowledged is applied there. Such reads never wait,
 so every YIELD_EVERY-th one yields to the event loop; otherwise a loop of reads would block it.
 
 A client works only in the event loop that runs the member; elsewhere its calls raise WrongLoopError.
 
-If authentication is enabled, the client has the permissions of user root: its program has access to the member's memory anyway.
+If authentication is enabled, the client has the permissions of user root: its process has access to the member's memory anyway.
 """
 
 from __future__ import annotations
@@ -45,13 +45,13 @@ from kvcluster.client import (
     WatchQueue,
     codec,
     error_of,
-    is_safe_to_repeat,
+    is_retryable,
 )
 from kvcluster.encoding.packed import Packed
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
 from kvcluster.member import (
     Applied,
-    LeaseAnswer,
+    LeaseResponse,
     Member,
     PutFields,
     check_range,
@@ -65,11 +65,11 @@ from kvcluster.mvcc import DELETE
 from kvcluster.mvcc import Event as StoredEvent
 from kvcluster.mvcc import KeyValue as StoredKeyValue
 from kvcluster.rpc import RpcServices
-from kvcluster.watch import State, Subscription
+from kvcluster.watch import Subscription, WatcherState
 
 YIELD_EVERY = 100
-PAUSE_S = 0.02
-"""Pause before a read is repeated that failed because the leader changed."""
+BACKOFF_S = 0.02
+"""The backoff before retrying a read that failed because the leader changed."""
 PROGRESS_RETRY_S = 0.1
 """Delay before a progress notification is tried again, for a watcher that waits for a member or for its start revision."""
 PROGRESS_INTERVAL_S = 600.0
@@ -81,7 +81,7 @@ _SUCCEEDED = b"\x10\x01"
 _new_tuple = tuple.__new__
 
 
-class Shell(Protocol):
+class MemberHost(Protocol):
     """A member, and the driver that runs it in `loop`."""
 
     trusting_services: RpcServices | None
@@ -98,14 +98,19 @@ class Shell(Protocol):
 
 
 class EmbeddedClient(UnaryCalls):
-    """See the module's contract.
+    """Implements interface.Client on an in-process member.
 
-    find: returns the shell to use now; raises StoppedError if there is none. timeout_s: of a read, retries included; the member
-    limits the time of writes (request_timeout_ticks).
+    Args:
+        find: Returns the member to use now, or raises StoppedError if there is none.
+        timeout_s: The timeout of a read, including retries. The member times out writes (request_timeout_ticks).
     """
 
     def __init__(
-        self, find: Callable[[], Shell], *, timeout_s: float = 7.0, progress_interval_s: float = PROGRESS_INTERVAL_S
+        self,
+        find: Callable[[], MemberHost],
+        *,
+        timeout_s: float = 7.0,
+        progress_interval_s: float = PROGRESS_INTERVAL_S,
     ) -> None:
         self._find = find
         self._timeout_s = timeout_s
@@ -121,48 +126,48 @@ class EmbeddedClient(UnaryCalls):
         await self.close()
 
     async def close(self) -> None:
-        """Ends the watches; later calls raise ClientClosedError. The member keeps running. Safe to call twice."""
+        """Closes the watches; later calls raise ClientClosedError. The member keeps running. Idempotent."""
         self._closed = True
         for watcher in list(self._watchers):
             await watcher.close()
 
-    def _shell(self) -> Shell:
+    def _host(self) -> MemberHost:
         if self._closed:
             raise ClientClosedError
-        shell = self._find()
-        if asyncio.get_running_loop() is not shell.loop:
+        host = self._find()
+        if asyncio.get_running_loop() is not host.loop:
             raise WrongLoopError
-        return shell
+        return host
 
     # -- infrequent calls: the method table -------------------------------------------------------------------------
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
         async with asyncio.timeout(self._timeout_s if is_read else None):
             while True:
-                shell = self._shell()
+                host = self._host()
                 call = _Call()
-                if shell.trusting_services is None:
-                    shell.trusting_services = RpcServices(shell.member, trusts_callers=True)
-                shell.trusting_services.methods[path.encode()].handler(call, payload)
-                shell.wake()
+                if host.trusting_services is None:
+                    host.trusting_services = RpcServices(host.member, trusts_callers=True)
+                host.trusting_services.methods[path.encode()].handler(call, payload)
+                host.wake()
                 try:
-                    return await call.answer
+                    return await call.response
                 except EtcdError as error:
-                    if not is_read or not is_safe_to_repeat(error, is_read=True):
+                    if not is_read or not is_retryable(error, is_read=True):
                         raise
-                await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(BACKOFF_S)
 
     async def keep_alive_once(self, id: int) -> LeaseInfo:
-        shell = self._shell()
-        future: asyncio.Future[LeaseAnswer | EtcdError] = asyncio.get_running_loop().create_future()
-        shell.member.leader_requests.renew(id, partial(_settle, future))
-        shell.wake()
-        answer = await future
-        if isinstance(answer, EtcdError):
-            raise answer
-        if answer.ttl_s <= 0:
+        host = self._host()
+        future: asyncio.Future[LeaseResponse | EtcdError] = asyncio.get_running_loop().create_future()
+        host.member.leader_requests.renew(id, partial(_settle, future))
+        host.wake()
+        response = await future
+        if isinstance(response, EtcdError):
+            raise response
+        if response.ttl_s <= 0:
             raise LeaseNotFoundError
-        return LeaseInfo(id, answer.ttl_s, answer.ttl_s)
+        return LeaseInfo(id, response.ttl_s, response.ttl_s)
 
     # -- reads ------------------------------------------------------------------------------------------------------
 
@@ -171,8 +176,8 @@ class EmbeddedClient(UnaryCalls):
         self._reads += 1
         if self._reads % YIELD_EVERY == 0:
             await asyncio.sleep(0)
-        shell = self._shell()
-        member = shell.member
+        host = self._host()
+        member = host.member
         if serializable or (member.is_leader and member.is_alone):
             return member
         loop = asyncio.get_running_loop()
@@ -180,18 +185,18 @@ class EmbeddedClient(UnaryCalls):
         while True:
             future: asyncio.Future[EtcdError | None] = loop.create_future()
             member.read_barrier(partial(_settle, future))
-            shell.wake()
+            host.wake()
             error = await future
             if error is None:
                 return member
-            if not is_safe_to_repeat(error, is_read=True) or loop.time() >= deadline_s:
+            if not is_retryable(error, is_read=True) or loop.time() >= deadline_s:
                 raise error
-            await asyncio.sleep(PAUSE_S)
-            shell = self._shell()
-            member = shell.member
+            await asyncio.sleep(BACKOFF_S)
+            host = self._host()
+            member = host.member
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
-        """Lets the store keep a value compressed that the caller keeps so, too (kvcluster/encoding/packed.py)."""
+        """Shares the caller's compressed copy of a value with the store (kvcluster/encoding/packed.py)."""
         with suppress(StoppedError):
             self._find().member.store.share_packed(key, revision, value, packed)
 
@@ -237,15 +242,15 @@ class EmbeddedClient(UnaryCalls):
         again."""
         if self._closed:
             raise ClientClosedError
-        shell = self._find()
+        host = self._find()
         loop = asyncio.get_running_loop()
-        if loop is not shell.loop:
+        if loop is not host.loop:
             raise WrongLoopError
         future: asyncio.Future[Applied] = loop.create_future()
-        member = shell.member
+        member = host.member
         who = SYSTEM if member.auth.is_enabled else None
         member.propose(op, payload, partial(_conclude, future), request, who)
-        shell.wake()
+        host.wake()
         return future
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
@@ -297,7 +302,7 @@ class EmbeddedClient(UnaryCalls):
         progress_notify: bool = False,
     ) -> EmbeddedWatcher:
         watcher = EmbeddedWatcher(self._forget, key or b"\x00", range_end, start_revision, prev_kv)
-        watcher.attach(self._shell())
+        watcher.attach(self._host())
         self._watchers[watcher] = None
         if progress_notify:
             watcher.notify_every(self._progress_interval_s)
@@ -317,7 +322,7 @@ class EmbeddedClient(UnaryCalls):
         """Attaches the watchers that wait for a member. To be called when there is one again."""
         for watcher in [watcher for watcher in self._watchers if watcher.member is None]:
             try:
-                watcher.attach(self._shell())
+                watcher.attach(self._host())
             except StoppedError:
                 return
 
@@ -343,7 +348,7 @@ class EmbeddedWatcher(Watcher):
         self._range_end = range_end
         self._prev_kv = prev_kv
         self._next_revision = start_revision
-        self._shell: Shell | None = None
+        self._host: MemberHost | None = None
         self.member: Member | None = None
         self._subscription: Subscription | None = None
         self._queue: WatchQueue[tuple[list[StoredEvent], int]] = WatchQueue(self._resume)
@@ -375,23 +380,23 @@ class EmbeddedWatcher(Watcher):
 
     # -- called by the client ---------------------------------------------------------------------------------------
 
-    def attach(self, shell: Shell) -> None:
+    def attach(self, host: MemberHost) -> None:
         """Subscribes at this member, from the next revision on. Raises WatchRangeEmptyError, CompactedError."""
         self.detach()
-        hub = shell.member.hub
+        hub = host.member.hub
         start_revision = self._next_revision or hub.revision + 1
         subscription = hub.subscribe(self._key, self._range_end, start_revision, as_records=True, receiver=self)
         self._next_revision = start_revision
-        self._shell = shell
-        self.member = shell.member
+        self._host = host
+        self.member = host.member
         self._subscription = subscription
-        shell.wake()
+        host.wake()
 
     def detach(self) -> None:
         """Unsubscribes from the member; later events are read from the history."""
         if self._subscription is not None and self.member is not None:
             self.member.hub.cancel(self._subscription)
-        self._shell = self.member = self._subscription = None
+        self._host = self.member = self._subscription = None
 
     def fail(self, error: Exception) -> None:
         self.detach()
@@ -419,13 +424,13 @@ class EmbeddedWatcher(Watcher):
         self._queue.fail(CompactedError(compact_revision=compact_revision))
         self._on_close(self)
 
-    # -- inside -----------------------------------------------------------------------------------------------------
+    # -- internal ---------------------------------------------------------------------------------------------------
 
     def _resume(self) -> None:
         """Called by the queue when it has room again."""
-        if self._subscription is not None and self._shell is not None and self.member is not None:
+        if self._subscription is not None and self._host is not None and self.member is not None:
             self.member.hub.resume(self._subscription)
-            self._shell.wake()
+            self._host.wake()
             self._send_progress()
 
     def _is_synced(self) -> bool:
@@ -444,12 +449,12 @@ class EmbeddedWatcher(Watcher):
             self._put_progress()
             return
         self._timer = asyncio.get_running_loop().call_later(PROGRESS_RETRY_S, self._send_progress)
-        subscription, shell = self._subscription, self._shell
-        if shell is None or subscription is None:
+        subscription, host = self._subscription, self._host
+        if host is None or subscription is None:
             return
-        if subscription.state is State.UNSYNCED and not subscription.is_full:
-            shell.member.chores.append(self._send_progress)  # runs after the hub's next step through the history
-            shell.wake()
+        if subscription.state is WatcherState.UNSYNCED and not subscription.is_full:
+            host.member.chores.append(self._send_progress)  # runs after the hub's next step through the history
+            host.wake()
 
     def _put_progress(self) -> None:
         assert self.member is not None
@@ -471,9 +476,9 @@ class EmbeddedWatcher(Watcher):
 
 
 class _Call:
-    """The call object for the method table (wire.ServiceCall) of a unary call; `answer` receives the response's bytes."""
+    """A unary call (wire.ServiceCall) for the method table. `response` receives the response bytes."""
 
-    __slots__ = ("answer",)
+    __slots__ = ("response",)
 
     metadata: Mapping[str, str] = {}
     peer = "embedded"
@@ -482,17 +487,17 @@ class _Call:
     buffered_bytes = 0
 
     def __init__(self) -> None:
-        self.answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        self.response: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def when_cancelled(self, callback: Callable[[], object]) -> None:
-        self.answer.add_done_callback(lambda answer: callback() if answer.cancelled() else None)
+        self.response.add_done_callback(lambda response: callback() if response.cancelled() else None)
 
     def reply(self, *chunks: bytes) -> None:
-        _settle(self.answer, b"".join(chunks))
+        _settle(self.response, b"".join(chunks))
 
     def fail(self, code: int, text: str) -> None:
-        if not self.answer.done():
-            self.answer.set_exception(error_of(code, text))
+        if not self.response.done():
+            self.response.set_exception(error_of(code, text))
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:

@@ -1,10 +1,10 @@
-"""Sends the requests of a load test, in a closed loop (a fixed number of callers) or an open loop (a fixed rate).
+"""Load generation: a closed loop (fixed concurrency) or an open loop (fixed request rate).
 
-    closed loop   N callers, each with one request in flight; the next is sent after the answer.
+    closed loop   N callers, each with one request in flight; the next is sent after the response.
     open loop     request i is due at start + i / rate. Its latency counts from when it was DUE, not from when it was sent: if the
                   server stalls for a second, every request of that second shows it (no coordinated omission).
 
-Neither creates a task or a future for a request. Both count into a Recorder and end when `limit` operations are counted, when
+Neither creates a task or a future for a request. Both count into a Recorder and stop when `limit` operations are counted, when
 `stop` is called, or when the last connection is lost (`on_dead`).
 """
 
@@ -21,16 +21,16 @@ from kvcluster.wire import Outcome
 Source = Callable[[int], tuple[str, bytes]]
 """caller number → (method path, request bytes) of its next request."""
 Check = Callable[[int, bytes], str | None]
-"""(caller number, answer) → what is wrong with the answer, or None."""
+"""(caller number, response) → what is wrong with the response, or None."""
 
 MAX_IN_FLIGHT = 100_000
 """Limit of an open loop. A request that is due beyond it is not sent, and counted as an error."""
-NOT_SENT = f"not sent: {MAX_IN_FLIGHT} requests wait for an answer"
-MIN_PAUSE_S = 0.001
+NOT_SENT = f"not sent: {MAX_IN_FLIGHT} requests are in flight"
+MIN_TIMER_S = 0.001
 """Shortest timer. Requests that become due within it are sent together; their latencies contain that wait."""
 
 
-class Connection(Protocol):
+class UnaryConnection(Protocol):
     """Sends the requests: a kvcluster.wire.ClientConnection, or one stream of it (workloads/lease.py)."""
 
     @property
@@ -40,17 +40,17 @@ class Connection(Protocol):
 
 
 class Arrivals:
-    """Base of both loops: counts answers and decides when the run ends."""
+    """Base of both loops: counts responses and decides when the run stops."""
 
     def __init__(
-        self, connections: Sequence[Connection], source: Source, recorder: Recorder, check: Check | None
+        self, connections: Sequence[UnaryConnection], source: Source, recorder: Recorder, check: Check | None
     ) -> None:
         self.connections = list(connections)
         self.source = source
         self.recorder = recorder
         self.check = check
-        self.answered = 0
-        """Answers since the last `begin`, errors included."""
+        self.completed = 0
+        """Responses since the last `begin`, errors included."""
         self.limit = 0
         self.is_stopped = False
         self.finished = asyncio.Event()
@@ -58,7 +58,7 @@ class Arrivals:
 
     def begin(self, limit: int) -> None:
         """Ends the warm-up: counts from now on, up to `limit` operations (0: no limit)."""
-        self.answered = 0
+        self.completed = 0
         self.limit = limit
 
     def stop(self) -> None:
@@ -66,13 +66,13 @@ class Arrivals:
         self.is_stopped = True
         self.finished.set()
 
-    def count_answer(self, caller: int, begun: float, now: float, outcome: Outcome, sent_bytes: int) -> None:
-        """Counts one answer. One function without helpers, because it runs for every request."""
+    def count_response(self, caller: int, begun: float, now: float, outcome: Outcome, sent_bytes: int) -> None:
+        """Counts one response. One function without helpers, because it runs for every request."""
         if self.is_stopped:
             return
         recorder = self.recorder
         if outcome[0]:
-            recorder.fail(f"{outcome.text or 'no text'} (code {outcome.code})")
+            recorder.fail(f"{outcome.text or 'no message'} (code {outcome.code})")
         else:
             wrong = self.check(caller, outcome[2]) if self.check is not None else None
             if wrong is not None:
@@ -82,11 +82,11 @@ class Arrivals:
                 latency_us = int((now - begun) * 1e6)
                 counts[latency_us] = counts.get(latency_us, 0) + 1
                 recorder.moved_bytes += sent_bytes + len(outcome[2])
-        self.answered += 1
-        if self.answered == self.limit:
+        self.completed += 1
+        if self.completed == self.limit:
             self.stop()
 
-    def on_connection_lost(self, connection: Connection, text: str) -> None:
+    def on_connection_lost(self, connection: UnaryConnection, text: str) -> None:
         """A connection is lost. The run continues with the others, and ends if there are none."""
         self.connections.remove(connection)
         if not self.connections and not self.is_stopped:
@@ -99,7 +99,7 @@ class ClosedLoop(Arrivals):
 
     def __init__(
         self,
-        connections: Sequence[Connection],
+        connections: Sequence[UnaryConnection],
         source: Source,
         recorder: Recorder,
         *,
@@ -115,15 +115,15 @@ class ClosedLoop(Arrivals):
         for caller in range(self._clients):
             self._start_caller(caller, self.connections[caller % len(self.connections)])
 
-    def _start_caller(self, caller: int, connection: Connection) -> None:
+    def _start_caller(self, caller: int, connection: UnaryConnection) -> None:
         now = self._now
         source = self.source
         call_unary = connection.call_unary
-        count_answer = self.count_answer
+        count_response = self.count_response
         begun, sent_bytes = 0.0, 0
 
         def done(outcome: Outcome) -> None:
-            count_answer(caller, begun, now(), outcome, sent_bytes)
+            count_response(caller, begun, now(), outcome, sent_bytes)
             if not connection.is_closed and not self.is_stopped and outcome.was_sent:
                 send()
 
@@ -138,14 +138,14 @@ class ClosedLoop(Arrivals):
 
 
 class OpenLoop(Arrivals):
-    """`rate` requests a second, however slow the answers are; sent on the connections in turn.
+    """Sends `rate` requests per second, round-robin over the connections, however slow the responses are.
 
-    later: calls a function after so many seconds.
+    `later(seconds, function)` schedules a call.
     """
 
     def __init__(
         self,
-        connections: Sequence[Connection],
+        connections: Sequence[UnaryConnection],
         source: Source,
         recorder: Recorder,
         *,
@@ -173,9 +173,9 @@ class OpenLoop(Arrivals):
             return
         while not self.is_stopped:
             due = self._started + self._sent / self._rate
-            pause_s = due - self._now()
-            if pause_s > 0:
-                self._later(max(pause_s, MIN_PAUSE_S), self._send_due)
+            delay_s = due - self._now()
+            if delay_s > 0:
+                self._later(max(delay_s, MIN_TIMER_S), self._send_due)
                 return
             self._send(due)
 
@@ -193,4 +193,4 @@ class OpenLoop(Arrivals):
 
     def _done(self, number: int, due: float, sent_bytes: int, outcome: Outcome) -> None:
         self._in_flight -= 1
-        self.count_answer(number, due, self._now(), outcome, sent_bytes)
+        self.count_response(number, due, self._now(), outcome, sent_bytes)

@@ -1,4 +1,4 @@
-"""Opens the load tester's connections: channels of kvcluster.client, whose `connection` takes calls without a task or future."""
+"""Opens the load tester's gRPC channels, whose `connection` takes calls without a task or future."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ CONNECT_TIMEOUT_S = 5.0
 
 
 class LoadError(KvClusterError):
-    """The run cannot begin, or cannot continue."""
+    """The load test cannot start, or cannot continue."""
 
 
 async def open_channels(endpoints: Sequence[str], count: int, *, offset: int = 0) -> list[Channel]:

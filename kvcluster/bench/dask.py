@@ -1,7 +1,7 @@
-"""Runs the workers of a load test on a Dask cluster, for `--dask ADDRESS`. Needs the package distributed.
+"""Distributed load generation on a Dask cluster, for `--dask ADDRESS`. Requires the package distributed.
 
 Each worker is a Dask task that runs `run_share`. Messages go through Dask's queues, so the cluster needs only this package.
-Machines share no clock but the time of day, so that is used (plan.clock): the delivery latencies of watches are only as exact as
+Hosts share only the wall clock, so that is used (plan.clock): the delivery latencies of watches are only as exact as
 the clocks. CPU time and memory of servers are not measured, because they run elsewhere.
 """
 
@@ -17,7 +17,7 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.worker import run_share
-from kvcluster.bench.workers import OnProgress, Run, Worker
+from kvcluster.bench.workers import BenchRun, OnProgress, Worker
 from kvcluster.bench.workloads import processes_of
 from kvcluster.errors import ConfigError
 from kvcluster.process.tasks import Tasks
@@ -61,7 +61,7 @@ def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
 
 
 class _DaskWorker(Worker):
-    """messages: the queue to it."""
+    """A worker on Dask. `messages` is the queue to it."""
 
     def __init__(self, messages: Any) -> None:
         super().__init__()
@@ -79,7 +79,20 @@ class _DaskWorker(Worker):
 
 
 async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Result:
-    """Like workers.run_plan. Raises LoadError if the scheduler cannot be reached or a worker cannot begin."""
+    """Runs a load test on a Dask cluster, to generate load from several hosts.
+
+    Args:
+        plan: The settings. Set its `clock` to "time".
+        address: The address of the Dask scheduler.
+        on_progress: Called once a second with the progress.
+
+    Returns:
+        The merged result of all workers.
+
+    Raises:
+        ConfigError: The package distributed is not installed.
+        LoadError: The scheduler is unreachable, or a worker cannot start.
+    """
     try:
         from distributed import Client, Queue
     except ImportError as error:
@@ -92,7 +105,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
         workers = [_DaskWorker(await Queue(f"{name}-in-{index}", client=client)) for index in range(processes_of(plan))]
-        run = Run(plan, on_progress, lead_s=LEAD_S, is_local=False)
+        run = BenchRun(plan, on_progress, lead_s=LEAD_S, is_local=False)
         listening = asyncio.create_task(_listen(run, messages, workers))
         ending = [
             asyncio.create_task(_finish(run, worker, client.submit(
@@ -109,7 +122,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
             listening.cancel()
 
 
-async def _listen(run: Run, messages: Any, workers: Sequence[_DaskWorker]) -> None:
+async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) -> None:
     while True:
         index, kind, data = await messages.get()
         if kind == "over":
@@ -118,7 +131,7 @@ async def _listen(run: Run, messages: Any, workers: Sequence[_DaskWorker]) -> No
             run.on_message(workers[index], kind, data)
 
 
-async def _finish(run: Run, worker: Worker, task: Any) -> None:
+async def _finish(run: BenchRun, worker: Worker, task: Any) -> None:
     """Passes on the last message of a worker, or its loss."""
     try:
         kind, data = await task

@@ -1,5 +1,7 @@
-"""What a result depends on besides the server's code: the machine that generates the load, what else it does, and the server's
-version. Without them, results of different days cannot be compared."""
+"""Records the environment of a load test: the generator's host, its load average, and the server's version.
+
+Without these, results from different days cannot be compared.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +14,11 @@ from kvcluster.bench.plan import Plan
 from kvcluster.client import connect
 from kvcluster.errors import KvClusterError
 
-ANSWER_S = 5.0
+VERSION_TIMEOUT_S = 5.0
 
 
-def describe_machine() -> dict[str, Any]:
-    """load: processes that ran or waited for a CPU, averaged over the last minute; None where the system does not count them."""
+def describe_host() -> dict[str, Any]:
+    """Describes this host. `load` is the one-minute load average, or None on systems without one."""
     return {
         "system": f"{platform.system()} {platform.release()} {platform.machine()}",
         "cpus": os.cpu_count() or 1,
@@ -26,12 +28,12 @@ def describe_machine() -> dict[str, Any]:
 
 
 async def find_server_version(plan: Plan) -> str:
-    """The version that the first endpoint reports; empty if it does not answer."""
+    """The version that the first endpoint reports; empty if it does not respond."""
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(VERSION_TIMEOUT_S):
             if plan.workload == "kube-watch":
                 return await _kubernetes_version(plan)
-            async with await connect(plan.endpoints[0], timeout_s=ANSWER_S) as client:
+            async with await connect(plan.endpoints[0], timeout_s=VERSION_TIMEOUT_S) as client:
                 return (await client.status()).version
     except (KvClusterError, OSError):  # TimeoutError is an OSError
         return ""

@@ -1,7 +1,4 @@
-"""The settings of a load test, as one flat record that can be sent to worker processes and stored in the result as JSON.
-
-Names are those of etcd's `benchmark` where the meaning is the same. An invalid plan raises PlanError, which names the field.
-"""
+"""The settings of a load test, as one flat record that is sent to the workers and stored in the result."""
 
 from __future__ import annotations
 
@@ -33,7 +30,14 @@ class PlanError(ConfigError, ValueError):
 
 @dataclass(frozen=True, kw_only=True)
 class Plan:
-    """See the module. Sizes in bytes, times in seconds, rates per second for all workers together; 0 means "not set"."""
+    """The settings of a load test, for `run_plan`.
+
+    Names follow etcd's `benchmark` where the meaning is the same. Sizes are in bytes, times in seconds, and rates per
+    second for all workers together. 0 means "not set".
+
+    Raises:
+        PlanError: A setting is invalid. The message names the field.
+    """
 
     # Decides which of the other fields matter.
     workload: WorkloadName
@@ -47,18 +51,18 @@ class Plan:
     duration_s: float = 0.0
     # Operations to send per second, however slow the responses are.
     rate: float = 0.0
-    # Runs before the measured part.
+    # Unmeasured warm-up before the measurement.
     warm_up_s: float = 1.0
-    # Chooses the keys.
+    # Seeds the choice of keys.
     seed: int = 1
     # Number of processes that send requests.
     workers: int = 1
     # The run fails after this time without a response.
     timeout_s: float = 30.0
-    # "time" if the workers are on several machines.
+    # Use "time" if the workers run on several hosts.
     clock: ClockName = "perf_counter"
 
-    # All keys begin with it.
+    # The prefix of all keys.
     prefix: str = "bench/"
     key_size: int = 16
     val_size: int = 256
@@ -73,7 +77,7 @@ class Plan:
     range_limit: int = 0
     # Of transactions: "create" (new keys) or "cas" (compare and swap).
     mode: TxnMode = "create"
-    # Share of reads in the workload "mixed", from 0 to 1.
+    # The fraction of reads in the workload "mixed", from 0 to 1.
     read_ratio: float = 0.5
 
     # Watch streams, and watchers on each.
@@ -115,7 +119,7 @@ class Plan:
         for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit", "put_rate"):
             if getattr(self, name) < 0:
                 raise PlanError(f"{name} must not be negative: {getattr(self, name)}")
-        if 0 < self.total < self.workers:  # a worker without a share would never end
+        if 0 < self.total < self.workers:  # a worker without a share would never finish
             raise PlanError(f"total must be at least the number of workers ({self.workers}), not {self.total}")
         if not self.timeout_s > 0:
             raise PlanError(f"timeout_s must be above 0, not {self.timeout_s}")
@@ -130,9 +134,9 @@ class Plan:
 
     @property
     def limit_s(self) -> float:
-        """Duration of the measured part; 0 if `total` ends it."""
+        """The duration of the measurement in seconds, or 0 if `total` limits it."""
         return self.duration_s or (0.0 if self.total else DEFAULT_DURATION_S)
 
     def share(self, amount: int, index: int) -> int:
-        """The part of `amount` for worker `index`: parts add up, and differ by at most one."""
+        """Returns worker `index`'s share of `amount`. The shares add up, and differ by at most one."""
         return (amount + self.workers - 1 - index) // self.workers

@@ -1,4 +1,4 @@
-"""Shows the progress of a load test: a bar on a terminal, lines in a log, or nothing."""
+"""Progress output of a load test: a bar on a terminal, lines in a log, or nothing."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from typing import TextIO
 
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.workers import Progress
+from kvcluster.bench.workers import BenchProgress
 
 
 @contextmanager
-def follow(plan: Plan, *, quiet: bool, stream: TextIO = sys.stderr) -> Iterator[Callable[[Progress], object]]:
+def follow(plan: Plan, *, quiet: bool, stream: TextIO = sys.stderr) -> Iterator[Callable[[BenchProgress], object]]:
     """Yields the `on_progress` function for run_plan."""
     if quiet:
         yield lambda progress: None
@@ -23,16 +23,16 @@ def follow(plan: Plan, *, quiet: bool, stream: TextIO = sys.stderr) -> Iterator[
         yield _lines(plan, stream)
 
 
-def _rate(last: list[int], progress: Progress) -> int:
+def _rate(last: list[int], progress: BenchProgress) -> int:
     """Operations since the last call."""
     rate, last[0] = progress.operations - last[0], progress.operations
     return max(rate, 0)
 
 
-def _lines(plan: Plan, stream: TextIO) -> Callable[[Progress], object]:
+def _lines(plan: Plan, stream: TextIO) -> Callable[[BenchProgress], object]:
     last = [0]
 
-    def update(progress: Progress) -> None:
+    def update(progress: BenchProgress) -> None:
         rate = _rate(last, progress)
         print(
             f"{progress.elapsed_s:6.0f} s  {progress.operations:>12,} done  {rate:>10,}/s  {progress.errors:,} errors",
@@ -44,10 +44,9 @@ def _lines(plan: Plan, stream: TextIO) -> Callable[[Progress], object]:
 
 
 @contextmanager
-def _bar(plan: Plan, stream: TextIO) -> Iterator[Callable[[Progress], object]]:
+def _bar(plan: Plan, stream: TextIO) -> Iterator[Callable[[BenchProgress], object]]:
     from rich.console import Console
-    from rich.progress import BarColumn, TextColumn, TimeElapsedColumn
-    from rich.progress import Progress as RichProgress
+    from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
     total = plan.put_total if plan.workload.endswith(("watch", "watch-latency")) else plan.total
     columns = (
@@ -57,10 +56,10 @@ def _bar(plan: Plan, stream: TextIO) -> Iterator[Callable[[Progress], object]]:
         TimeElapsedColumn(),
     )
     last = [0]
-    with RichProgress(*columns, console=Console(file=stream), transient=True) as bar:
+    with Progress(*columns, console=Console(file=stream), transient=True) as bar:
         task = bar.add_task(plan.workload, total=total or plan.warm_up_s + plan.limit_s, done=0, rate=0, errors=0)
 
-        def update(progress: Progress) -> None:
+        def update(progress: BenchProgress) -> None:
             rate = _rate(last, progress)
             place = progress.operations if total else progress.elapsed_s
             bar.update(task, completed=place, done=progress.operations, rate=rate, errors=progress.errors)

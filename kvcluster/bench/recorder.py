@@ -1,8 +1,8 @@
-"""Records latencies and errors of one worker: counted per microsecond, and added to a histogram once a second.
+"""Records one worker's latencies and errors in an HdrHistogram and a per-second timeline.
 
     begin (after the warm-up) ─▶ count, count, …  ─▶ tick (about once a second) ─▶ …  ─▶ share
 
-Each tick records its real time, because a worker on a busy machine ticks late. `merge` assigns the operations to whole seconds.
+Each tick records its real time, because a worker on a busy host ticks late. `merge` assigns the operations to whole seconds.
 
 The histogram is an HdrHistogram (package `hdrhistogram`; three significant digits, 1 µs to 60 s). Recording a value takes a
 microsecond, so equal values of one second are recorded together. Shares are plain JSON, and `merge` adds those of all workers.
@@ -34,9 +34,11 @@ def new_histogram() -> Any:
 
 
 class Recorder:
-    """See the module. now: returns seconds. For speed, callers write to some attributes themselves.
+    """Counts the operations of one worker. `now` returns seconds. For speed, callers update two attributes directly.
 
-    counts: how many operations of this second had a latency, by µs. moved_bytes: the sum of all operations.
+    Attributes:
+        counts: The operations of the current second, by latency in µs.
+        moved_bytes: The bytes transferred by all operations.
     """
 
     def __init__(self, now: Callable[[], float] = time.perf_counter) -> None:
@@ -48,7 +50,7 @@ class Recorder:
         self.counts: Counter[int] = Counter()
         self.moved_bytes = 0
         self.operations = 0
-        """Operations in the seconds that are over."""
+        """Operations in completed seconds."""
         self.errors = 0
         self.error_texts: Counter[str] = Counter()
         self.timeline: list[dict[str, Any]] = []
@@ -58,7 +60,7 @@ class Recorder:
         self._second_errors = 0
 
     def fail(self, text: str) -> None:
-        """Counts a failed operation. At most MAX_ERROR_TEXTS different texts are counted separately."""
+        """Counts a failed operation. At most MAX_ERROR_TEXTS different messages are counted separately."""
         self.errors += 1
         self._second_errors += 1
         if text not in self.error_texts and len(self.error_texts) >= MAX_ERROR_TEXTS:
@@ -99,7 +101,7 @@ class Recorder:
 
 
 def percentiles_of(counts: Mapping[Any, int]) -> dict[str, float]:
-    """p50 and p99: the smallest value that at least this share of all values does not exceed; and max. counts: by value."""
+    """Returns p50 and p99 (nearest rank) and max. `counts` maps each value to its frequency."""
     total, seen = sum(counts.values()), 0
     found = {"p50": 0.0, "p99": 0.0, "max": max(counts, default=0.0)}
     wanted = [("p50", 0.5 * total), ("p99", 0.99 * total)]
@@ -179,9 +181,9 @@ def _add(total: dict[str, Any], row: Mapping[str, Any], ops: int, errors: int) -
 
 
 def cells_of(histogram: Any) -> Iterator[tuple[float, int]]:
-    """(value, count) of every cell with a count, in order. value: the middle of those that the cell stands for.
+    """Yields (midpoint, count) for each non-empty histogram bucket, in order.
 
-    The library's own iterators visit all 26,000 cells with several calls each.
+    The library's own iterators visit all 26,000 buckets with several calls each.
     """
     for index, count in enumerate(histogram.counts):
         if count:

@@ -1,12 +1,12 @@
-"""The result of a load test, merged from the shares of its workers. Scripts read `Result.to_json()`, so its names are stable.
+"""The result of a load test, merged from its workers. The JSON field names are stable, because scripts read them.
 
 throughput   operations per second over `duration_s` (for watches: delivered events per second)
 generator    CPU use of the workers, the time they waited for a CPU, and their longest delay, which latencies contain.
-             `saturated`: one was busy for more than SATURATED of the time, or waited for more than BUSY, because the machine had
+             `saturated`: one was busy for more than SATURATED of the time, or waited for more than BUSY, because the host had
              other work. The server may then be faster.
-machine      what generated the load; `load`: its load average before and after the run. server_version: as the server reports it
+machine      the generator's host, with its load average before and after the run. server_version: as the server reports it
 servers      CPU seconds and resident memory of the processes in plan.server_pids, while the run was measured
-interrupted  why the run ended early; the other fields contain what was measured until then
+interrupted  why the run stopped early; the other fields contain what was measured until then
 """
 
 from __future__ import annotations
@@ -27,6 +27,16 @@ _IDLE = {"cpu_share": 0.0, "waited_share": 0.0}
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
+    """The metrics of a load test, as `run_plan` returns them.
+
+    Attributes:
+        throughput: Operations per second; for watches, delivered events per second.
+        latency_ms: Latency statistics in milliseconds: mean, min, max, stddev and percentiles such as "p99".
+        errors: The number of failed operations.
+        watch: Delivery statistics of the watch workloads, otherwise None.
+        interrupted: Why the run stopped early, or None.
+    """
+
     plan: Plan
     unit: str
     throughput: float
@@ -45,10 +55,10 @@ class Result:
     started_at: str
     machine: dict[str, Any] = field(default_factory=dict)
     server_version: str = ""
-    program: str = field(default="kvcluster")
+    tool: str = field(default="kvcluster")
 
     def to_json(self) -> dict[str, Any]:
-        """The result as plain JSON values; see the module."""
+        """Returns the result as plain JSON values, as `--json` writes it."""
         return {"version": VERSION, "workload": self.plan.workload, **vars(self), "plan": asdict(self.plan)}
 
 
@@ -59,11 +69,11 @@ def build_result(
     servers: Sequence[Mapping[str, float]] = (),
     interrupted: str | None = None,
     started_at: str = "",
-    program: str = "kvcluster",
+    tool: str = "kvcluster",
     machine: Mapping[str, Any] | None = None,
     server_version: str = "",
 ) -> Result:
-    """Merges the shares of the workers that ended. Without any, the result has only zeros.
+    """Merges the shares of the workers that finished. Without any, the result has only zeros.
 
     servers: {"pid", "cpu_s", "rss_mb"} of each server process.
     """
@@ -107,5 +117,5 @@ def build_result(
         started_at=started_at,
         machine=dict(machine or {}),
         server_version=server_version,
-        program=program,
+        tool=tool,
     )

@@ -16,11 +16,11 @@ from typing import Any, Protocol
 
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workloads import Context, Workload, module_of, processes_of
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext, module_of, processes_of
 
 TICK_S = 1.0
 BEAT_S = 0.02
-"""How often a worker checks whether it runs in time."""
+"""How often a worker samples its event loop lag."""
 
 
 class Port(Protocol):
@@ -36,8 +36,8 @@ class Port(Protocol):
 async def run_share(plan: Plan, index: int, port: Port) -> dict[str, Any]:
     """Runs worker `index` and returns its share as plain JSON. Raises LoadError, ConfigError if it cannot begin."""
     recorder = Recorder()
-    context = Context(plan, index, processes_of(plan), recorder, lambda data: port.send("broadcast", data))
-    workload: Workload = module_of(plan.workload).make(context)
+    context = WorkerContext(plan, index, processes_of(plan), recorder, lambda data: port.send("broadcast", data))
+    workload: BenchWorkload = module_of(plan.workload).make(context)
     try:
         await workload.prepare()
         port.send("ready")
@@ -51,7 +51,7 @@ async def run_share(plan: Plan, index: int, port: Port) -> dict[str, Any]:
         await workload.close()
 
 
-async def _listen(port: Port, context: Context, go: asyncio.Future[float]) -> None:
+async def _listen(port: Port, context: WorkerContext, go: asyncio.Future[float]) -> None:
     while True:
         kind, data = await port.receive()
         if kind == "go" and not go.done():
@@ -65,10 +65,12 @@ async def _listen(port: Port, context: Context, go: asyncio.Future[float]) -> No
 
 
 class Meter:
-    """Measures when the measured part began, and since then: the CPU time of this process, how long it waited for a CPU, and its
-    longest delay. Latencies contain these delays, although the server has not caused them."""
+    """Measures the generator itself: its CPU time, its time waiting for a CPU, and its worst event loop lag.
 
-    def __init__(self, context: Context) -> None:
+    Latencies include these delays, although the server did not cause them.
+    """
+
+    def __init__(self, context: WorkerContext) -> None:
         self._context = context
         self.begun_s = 0.0
         self.longest_delay_s = 0.0
@@ -91,7 +93,7 @@ class Meter:
             self.longest_delay_s = max(self.longest_delay_s, loop.time() - due_s)
 
     def measured(self, ended_s: float) -> dict[str, float]:
-        """The shares are those of one core."""
+        """Returns the measurements. Shares are fractions of one core."""
         cpu_s, span_s = time.process_time() - self._cpu_s, max(ended_s - self.begun_s, 1e-9)
         return {
             "cpu_s": cpu_s,
@@ -102,14 +104,14 @@ class Meter:
 
 
 def _waited_s() -> float:
-    """How long this process was ready to run, but other processes had the CPUs. 0 on systems that do not say it."""
+    """Returns the seconds this process has spent on the run queue, or 0 on systems that do not report it."""
     try:
         return int(Path("/proc/self/schedstat").read_text().split()[1]) / 1e9
     except (OSError, IndexError, ValueError):
         return 0.0
 
 
-async def _measure(workload: Workload, context: Context, port: Port, start_s: float) -> dict[str, Any]:
+async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, start_s: float) -> dict[str, Any]:
     plan, recorder = context.plan, context.recorder
     await asyncio.sleep(max(start_s - context.now(), 0))
     meter = Meter(context)
@@ -136,8 +138,10 @@ async def _measure(workload: Workload, context: Context, port: Port, start_s: fl
     }
 
 
-async def _keep_time(workload: Workload, context: Context, port: Port, meter: Meter, warm_up_s: float) -> None:
-    """Ends the warm-up and the run in time, ticks once a second, and stops the run if no answers come."""
+async def _keep_time(
+    workload: BenchWorkload, context: WorkerContext, port: Port, meter: Meter, warm_up_s: float
+) -> None:
+    """Ends the warm-up and the run in time, ticks once a second, and stops the run if no responses arrive."""
     plan = context.plan
     recorder = context.recorder
     now = context.now
@@ -147,7 +151,7 @@ async def _keep_time(workload: Workload, context: Context, port: Port, meter: Me
         workload.begin()
     next_s = meter.begun_s
     end_s = meter.begun_s + plan.limit_s if plan.limit_s and workload.is_timed else float("inf")
-    done, answered_s = 0, now()
+    done, responded_s = 0, now()
     while True:
         next_s += TICK_S * max(
             1, math.ceil((now() - next_s) / TICK_S)
@@ -158,8 +162,8 @@ async def _keep_time(workload: Workload, context: Context, port: Port, meter: Me
             return
         recorder.tick()
         if recorder.operations + recorder.errors > done:
-            done, answered_s = recorder.operations + recorder.errors, now()
-        elif workload.is_timed and now() - answered_s > plan.timeout_s:
-            context.interrupt(f"no answer for {plan.timeout_s:g} s")
+            done, responded_s = recorder.operations + recorder.errors, now()
+        elif workload.is_timed and now() - responded_s > plan.timeout_s:
+            context.interrupt(f"no response for {plan.timeout_s:g} s")
             return
         port.send("progress", {"operations": recorder.operations, "errors": recorder.errors})

@@ -6,8 +6,8 @@
     spawned ──all ready──▶ go ──▶ running ──shares──▶ done
        │ one fails: LoadError        │ Ctrl-C or a worker dies: "stop" to the others, and a Result with `interrupted`
 
-Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers end with this process:
-each watches its pipe, and is killed if it does not end.
+Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers exit with this process:
+each watches its pipe, and is killed if it does not exit.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.environment import describe_machine, find_server_version
+from kvcluster.bench.environment import describe_host, find_server_version
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.worker import run_share
 from kvcluster.bench.workloads import processes_of
 from kvcluster.errors import KvClusterError
-from kvcluster.version import program_name
+from kvcluster.version import build_version
 
 PREPARE_S = 120.0
 """How long the slowest worker may take to connect and write its keys, per million keys."""
@@ -46,23 +46,33 @@ START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_met
 """With a fork server, the imports of all workers together take half a second of CPU time; without (on Windows), those of each."""
 
 
-class Progress(NamedTuple):
-    """Reported once a second. elapsed_s: since the start, warm-up included."""
+class BenchProgress(NamedTuple):
+    """The progress of a load test, reported once a second. `elapsed_s` includes the warm-up."""
 
     elapsed_s: float
     operations: int
     errors: int
 
 
-OnProgress = Callable[[Progress], object]
+OnProgress = Callable[[BenchProgress], object]
 
 
 async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
-    """Runs the plan. Raises LoadError if the run cannot begin; later problems are described in the Result's `interrupted`.
+    """Runs a load test in worker processes on this host.
 
-    If it is cancelled (Ctrl-C), it ends the workers and still returns a Result of what was measured.
+    If it is cancelled (Ctrl-C), it stops the workers and still returns what was measured.
+
+    Args:
+        plan: The settings.
+        on_progress: Called once a second with the progress.
+
+    Returns:
+        The merged result. Problems after the start are reported in its `interrupted`.
+
+    Raises:
+        LoadError: The run cannot start.
     """
-    run = Run(plan, on_progress or (lambda progress: None))
+    run = BenchRun(plan, on_progress or (lambda progress: None))
     processes = [_ProcessWorker(plan, index) for index in range(processes_of(plan))]
     for worker in processes:
         receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
@@ -74,7 +84,7 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
 
 
 class Worker(ABC):
-    """What a run knows of one of its workers."""
+    """The coordinator's view of one worker."""
 
     def __init__(self) -> None:
         self.share: dict[str, Any] | None = None
@@ -83,7 +93,7 @@ class Worker(ABC):
 
     @abstractmethod
     def send(self, kind: str, data: Any = None) -> None:
-        """Sends it a message, see worker.Port. Does nothing if it has ended."""
+        """Sends it a message, see worker.Port. Does nothing if it has exited."""
 
 
 class _ProcessWorker(Worker):
@@ -111,17 +121,20 @@ class _ProcessWorker(Worker):
             self.process.join()
 
 
-def _report_exit(run: Run, worker: _ProcessWorker) -> None:
-    """The worker's process has ended."""
+def _report_exit(run: BenchRun, worker: _ProcessWorker) -> None:
+    """The worker's process has exited."""
     if not worker.is_over:
         worker.process.join(1)
-        run.on_message(worker, "failed", f"a worker of the load tester ended (exit code {worker.process.exitcode})")
+        run.on_message(worker, "failed", f"a worker of the load tester exited (exit code {worker.process.exitcode})")
 
 
-class Run:
-    """A run whose workers were started, wherever they are. lead_s: delay between "go" and the start.
+class BenchRun:
+    """Coordinates the started workers of a run, local or remote.
 
-    is_local: whether they are on this machine, which the result then describes, with the servers in plan.server_pids.
+    Args:
+        lead_s: The delay between "go" and the start.
+        is_local: Whether the workers run on this host. The result then describes the host and the servers in
+            plan.server_pids.
     """
 
     def __init__(self, plan: Plan, on_progress: OnProgress, *, lead_s: float = LEAD_S, is_local: bool = True) -> None:
@@ -140,25 +153,25 @@ class Run:
         """See `run_plan`. The messages of the workers have to be passed to `on_message`."""
         plan, self._workers = self._plan, workers
         started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
-        patience_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
+        timeout_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 await self._until(lambda: all(worker.is_ready for worker in self._workers))
         except TimeoutError:
-            raise LoadError(f"the workers were not ready within {patience_s:.0f} s") from None
+            raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
         servers = _Servers(plan.server_pids if self._is_local else ())
-        machine = describe_machine() if self._is_local else {}
+        machine = describe_host() if self._is_local else {}
         server_version = await find_server_version(plan)
         await self._measure(servers)
         if machine:
-            machine["load"] = [machine["load"], describe_machine()["load"]]
+            machine["load"] = [machine["load"], describe_host()["load"]]
         return build_result(
             plan,
             [worker.share for worker in self._workers if worker.share is not None],
             servers=servers.measured(),
             interrupted=self._interrupted,
             started_at=started_at,
-            program=program_name(),
+            tool=build_version(),
             machine=machine,
             server_version=server_version,
         )
@@ -209,7 +222,7 @@ class Run:
             await asyncio.sleep(1)
             done = [worker.progress for worker in self._workers]
             self._on_progress(
-                Progress(
+                BenchProgress(
                     time.perf_counter() - self._start_s,
                     sum(each["operations"] for each in done),
                     sum(each["errors"] for each in done),
@@ -293,7 +306,7 @@ def _usage(pid: int) -> tuple[float, float] | None:
 
 
 class _PipePort:
-    """A worker.Port over a multiprocessing pipe. This process ends when the parent's end of the pipe is closed."""
+    """A worker.Port over a multiprocessing pipe. This process exits when the parent's end of the pipe is closed."""
 
     def __init__(self, pipe: Connection) -> None:
         self._pipe = pipe

@@ -1,10 +1,11 @@
-"""The `kvcluster` command: serve, up, status, down, bench.
+"""The `kvcluster` command line: serve, up, status, down, snapshot, bench and the fault injection commands.
 
-app.py defines the commands, serving.py runs a member, clusters.py and bench.py run the others. A wrong flag gives exit code 2, a
-failure 1, each with one line that says what to do. Ctrl-C and SIGTERM end every command within two seconds.
+app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the others.
+A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. Ctrl-C and SIGTERM
+stop every command within two seconds.
 
-`serve` does not go through typer: the imports of the other commands (typer, rich, cluster) would double the time until a member
-answers.
+`serve` bypasses typer, because the imports of the other commands (typer, rich, cluster) would double a member's
+start-up time.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ def main() -> None:
 
 
 def run(arguments: list[str]) -> None:
-    """Runs a command in this process, which it ends with SystemExit."""
+    """Runs a command in this process. Always raises SystemExit."""
     if arguments[:1] == ["serve"]:
         gc.disable()  # imported modules stay in memory; scanning them repeatedly would take a tenth of the start-up time
         from kvcluster.cli.serving import main_serve

@@ -1,4 +1,4 @@
-"""The commands `serve` and `bench`, and those for clusters of local processes (cli/clusters.py), in one program."""
+"""The typer application that assembles all `kvcluster` subcommands."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ KEYS: dict[str, Flag] = {
 RANGES: dict[str, Flag] = {
     "consistency": (str, "l", "Consistency of reads: l (linearizable) or s (serializable)."),
     "range_keys": (int, 0, "Number of keys that a read of a prefix returns. 0: read single keys."),
-    "range_limit": (int, 0, "Most keys in one response. 0: no limit."),
+    "range_limit": (int, 0, "Maximum number of keys in one response. 0: no limit."),
 }
 WRITER: dict[str, Flag] = {
     "clients": (int, 1, "Number of clients that write."),
@@ -94,7 +94,7 @@ KUBE: dict[str, Flag] = {
     "endpoints": (str, "", "URLs of the API servers, separated by commas. Default: the server of --kubeconfig."),
     "kubeconfig": (str, "", "File with the address and the credentials, as for kubectl."),
     "token_file": (str, "", "File with a bearer token."),
-    "ca_file": (str, "", "CA file for checking the server's certificate."),
+    "ca_file": (str, "", "CA file for verifying the server's certificate."),
 }
 _UNARY = {**COMMON, **ETCD, **TIMED}
 WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
@@ -106,7 +106,7 @@ WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
     ),
     "mixed": (
         "Measure reads and writes together.",
-        {**_UNARY, **KEYS, **RANGES, "read_ratio": (float, 0.5, "Share of reads, from 0 to 1.")},
+        {**_UNARY, **KEYS, **RANGES, "read_ratio": (float, 0.5, "Fraction of reads, from 0 to 1.")},
     ),
     "watch": ("Measure how many events per second reach watchers.", {**COMMON, **ETCD, **WRITER, **STREAMS, **WATCHES}),
     "watch-latency": ("Measure the time from a write to its event.", {**COMMON, **ETCD, **WRITER, **STREAMS}),
@@ -119,13 +119,13 @@ OUTPUT: dict[str, Flag] = {
     "server_pid": (
         list[int],
         [],
-        "Process id of a local server, to report its CPU time and memory. Can be repeated.",
+        "PID of a local server, to report its CPU time and memory. Can be repeated.",
     ),
     "json_file": (OutputFile, None, "Write the result as JSON."),
     "csv_file": (OutputFile, None, "Write the timeline as CSV."),
     "html_file": (OutputFile, None, "Write an HTML page with plots (needs matplotlib)."),
     "png_file": (OutputFile, None, "Write the plots as a PNG file (needs matplotlib)."),
-    "fail_if": (list[str], [], "End with exit code 1 if this is true, such as 'p99_ms > 20'. Can be repeated."),
+    "fail_if": (list[str], [], "Exit with code 1 if this is true, such as 'p99_ms > 20'. Can be repeated."),
     "dask": (str, "", "Address of a Dask scheduler to run the workers on (needs the package distributed)."),
     "no_progress": (bool, False, "Print nothing while it runs."),
 }
@@ -157,7 +157,7 @@ def compare_command(
     ],
     b: Annotated[Path, typer.Argument(help="Result file or directory to compare.")],
 ) -> None:
-    """Compare two servers, each by one run or several: print the medians, their ratio and the spread of each figure."""
+    """Compare two servers, each by one run or several: print the medians, their ratio and the spread of each metric."""
     from kvcluster.bench.report import compare_text, read_runs
 
     try:
@@ -205,7 +205,7 @@ def _check_files(output: Mapping[str, Any]) -> None:
 
 
 def _run(plan: Any, output: Mapping[str, Any], judge: Callable[[Any], int]) -> int:
-    """plan: a load.Plan. judge: load.Result → exit code."""
+    """Runs a bench.Plan. `judge` maps its Result to the exit code."""
     from kvcluster.bench import follow, run_on_dask, run_plan
 
     async def run() -> int:

@@ -1,7 +1,8 @@
-"""The commands for clusters of local processes: start, inspect, break, repair and end them.
+"""The commands for clusters of local processes: lifecycle, status, membership changes and fault injection.
 
 `up` starts the members in the background and records them in a state directory, where the other commands find them
-(kvcluster/cluster/processes.py). With --json each prints a JSON document instead of a sentence. Exit code 1: it failed.
+(kvcluster/cluster/processes.py). With --json, each command prints a JSON document instead of a sentence. A failure
+exits with code 1.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ from kvcluster.cluster import (
     ProcessCluster,
     StateDir,
     default_state_dir,
-    end_cluster,
     is_alive,
+    terminate_cluster,
 )
 from kvcluster.configuration.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
@@ -37,8 +38,8 @@ from kvcluster.terminal import say
 FOLLOW_S = 0.1
 INTERRUPTED = 130
 """Exit code of shells for Ctrl-C."""
-END_S = 10.0
-"""How long an interrupted `up` may take to end the members: those that ignore SIGTERM are killed after 3 s."""
+TERMINATE_S = 10.0
+"""How long an interrupted `up` may take to stop the members: those that ignore SIGTERM are killed after 3 s."""
 
 clusters = typer.Typer()
 
@@ -56,7 +57,7 @@ def _run(command: Callable[[], Awaitable[int]], stop_s: float = STOP_S) -> Never
 
 
 Done = tuple[str, Mapping[str, Any]]
-"""What a command has done: for people, and for JSON."""
+"""A command's result: a sentence, and a JSON document."""
 
 
 def _for_cluster(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]:
@@ -77,7 +78,7 @@ def _for_cluster(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]
     return clusters.command()(with_parameters(run, parameters, command.__name__, command.__doc__))
 
 
-# -- start, look, end ---------------------------------------------------------------------------------------------------
+# -- lifecycle ----------------------------------------------------------------------------------------------------------
 
 
 @clusters.command(context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
@@ -101,13 +102,13 @@ def up(
     ] = BASE_PORT,
     host: Annotated[str, typer.Option(metavar="ADDRESS", help="Address that the members listen on.")] = "127.0.0.1",
     faults: Annotated[
-        bool, typer.Option("--faults", help="Allow partition, delay and drop: members are linked by a proxy.")
+        bool, typer.Option("--faults", help="Route peer traffic through a proxy, to enable partition, delay and drop.")
     ] = False,
     from_snapshot: Annotated[
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="Begin with the data of this backup, of etcd or of this store. Without --data-dir, `down` removes the copy.",
+            help="Restore this etcd or kvcluster snapshot. Without --data-dir, `down` removes the copy.",
         ),
     ] = None,
     state_dir: StateDirOption = None,
@@ -118,7 +119,7 @@ def up(
 ) -> None:
     """Start a cluster in the background.
 
-    If members of a running cluster have ended, only those are started.
+    If members of a running cluster have exited, only those are started.
 
     All members also get the flags of `kvcluster serve` that you add, such as --data-dir, --election-timeout,
     --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
@@ -144,10 +145,10 @@ def up(
             try:
                 await cluster.start()
             except asyncio.CancelledError:
-                return fail("interrupted; all members are ended", INTERRUPTED)
+                return fail("interrupted; all members were stopped", INTERRUPTED)
         else:
             cluster = incomplete
-            started = await cluster.start_ended()
+            started = await cluster.start_exited()
             say(_say_started(started), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
@@ -156,20 +157,20 @@ def up(
             if from_snapshot and not flags["data-dir"]:
                 lost = "; changes are lost, and the snapshot stays as it is"
             say(_to_shell(cluster.environment()))
-            say(f"kvcluster down{where}   # ends it{lost}")
+            say(f"kvcluster down{where}   # stops it{lost}")
         return 0
 
-    _run(command, END_S)
+    _run(command, TERMINATE_S)
 
 
 def _find_incomplete(state_dir: Path | None) -> ProcessCluster | None:
-    """The running cluster, if some of its members have ended."""
+    """The running cluster, if some of its members have exited."""
     alive = [is_alive(member.pid, member.started) for member in StateDir(state_dir or default_state_dir()).members()]
     return ProcessCluster.attach(state_dir) if any(alive) and not all(alive) else None
 
 
 def _say_started(replaced: Mapping[str, bool]) -> str:
-    """The output after a start. replaced: the names of the started members, and for each whether it is a new one."""
+    """Describes a start. `replaced` says for each started member whether it was replaced."""
     lost = [name for name, is_new in replaced.items() if is_new]
     sentence = f"started {', '.join(replaced)}"
     if lost:
@@ -253,11 +254,11 @@ def _read_lines(path: str, offset: int) -> bytes:
 
 @clusters.command()
 def down(state_dir: StateDirOption = None, json: Json = False) -> None:
-    """End the cluster, with all its members. Data in memory is lost."""
+    """Stop the cluster and all its members. Data in memory is lost."""
 
     async def command() -> int:
-        ended = await end_cluster(StateDir(state_dir or default_state_dir()))
-        say(jsonlib.dumps({"ended": ended}) if json else f"ended {ended} member{'' if ended == 1 else 's'}")
+        count = await terminate_cluster(StateDir(state_dir or default_state_dir()))
+        say(jsonlib.dumps({"stopped": count}) if json else f"stopped {count} member{'' if count == 1 else 's'}")
         return 0
 
     _run(command)
@@ -275,13 +276,13 @@ async def _each(names: list[str], method: Callable[[str], Awaitable[None]], done
 
 @_for_cluster
 async def kill(cluster: ProcessCluster, names: Names) -> Done:
-    """End members with SIGKILL, as a crash does."""
+    """Kill members with SIGKILL, to simulate a crash."""
     return await _each(names, cluster.faults.kill, "killed")
 
 
 @_for_cluster
 async def stop(cluster: ProcessCluster, names: Names) -> Done:
-    """End members in an orderly way. A leader hands the leadership over first."""
+    """Stop members gracefully. A leader transfers leadership first."""
     return await _each(names, cluster.stop_member, "stopped")
 
 
@@ -292,25 +293,25 @@ async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> 
 
 @_for_cluster
 async def start(cluster: ProcessCluster, names: Names) -> Done:
-    """Start ended members again. Those whose data was in memory are replaced by new members."""
+    """Start exited members again. A member whose data was in memory is replaced by a new one."""
     return await _start(names, cluster.start_member)
 
 
 @_for_cluster
 async def restart(cluster: ProcessCluster, names: Names) -> Done:
-    """Stop members and start them again, one after the other."""
+    """Restart members one at a time (a rolling restart)."""
     return await _start(names, cluster.restart_member)
 
 
 @_for_cluster
 async def pause(cluster: ProcessCluster, names: Names) -> Done:
-    """Freeze members, which keep their connections."""
+    """Freeze members with SIGSTOP. They keep their connections."""
     return await _each(names, cluster.faults.pause, "paused")
 
 
 @_for_cluster
 async def resume(cluster: ProcessCluster, names: Names) -> Done:
-    """Continue paused members."""
+    """Resume paused members."""
     return await _each(names, cluster.faults.resume, "resumed")
 
 
@@ -327,9 +328,11 @@ async def move_leader(
 @_for_cluster
 async def add(
     cluster: ProcessCluster,
-    learner: Annotated[bool, typer.Option("--learner", help="Without a vote, until `promote`.")] = False,
+    learner: Annotated[
+        bool, typer.Option("--learner", help="Add it as a non-voting learner, until `promote`.")
+    ] = False,
 ) -> Done:
-    """Start one more member."""
+    """Add a member to the cluster and start it."""
     name = await cluster.add_member(learner=learner)
     url = cluster.member(name).client_url
     return f"added {name} on {url}{' as a learner' if learner else ''}", {"added": name, "url": url}
@@ -337,13 +340,13 @@ async def add(
 
 @_for_cluster
 async def promote(cluster: ProcessCluster, names: Names) -> Done:
-    """Give learners a vote."""
+    """Promote learners to voting members."""
     return await _each(names, cluster.promote, "promoted")
 
 
 @_for_cluster
 async def remove(cluster: ProcessCluster, names: Names) -> Done:
-    """Remove members from the cluster for good, and end them."""
+    """Remove members from the cluster and stop them."""
     return await _each(names, cluster.remove_member, "removed")
 
 
@@ -353,11 +356,11 @@ async def remove(cluster: ProcessCluster, names: Names) -> Done:
 @_for_cluster
 async def partition(
     cluster: ProcessCluster,
-    groups: Annotated[list[str], typer.Argument(metavar="GROUP", help="Members with commas, such as: m0 m1,m2")],
+    groups: Annotated[list[str], typer.Argument(metavar="GROUP", help="Comma-separated members, such as: m0 m1,m2")],
 ) -> Done:
-    """Cut the links between groups of members, until `heal`.
+    """Partition the network between groups of members, until `heal`.
 
-    Members that are not named form one more group, so `partition m0` isolates m0.
+    Unlisted members form one more group, so `partition m0` isolates m0.
     """
     await cluster.faults.partition(*groups)
     between = " and ".join(groups) if len(groups) > 1 else f"{groups[0]} and the others"
@@ -366,7 +369,7 @@ async def partition(
 
 @_for_cluster
 async def heal(cluster: ProcessCluster) -> Done:
-    """Restore all links: ends partition, delay and drop."""
+    """Heal the network: revert partition, delay and drop."""
     await cluster.faults.heal()
     return "all members are connected", {"healed": True}
 
@@ -388,7 +391,9 @@ def _parse_share(text: str) -> float:
 async def delay(
     cluster: ProcessCluster,
     name: Name,
-    time: Annotated[float, typer.Argument(parser=_parse_delay, metavar="TIME", help="For example 50ms; 0 ends it.")],
+    time: Annotated[
+        float, typer.Argument(parser=_parse_delay, metavar="TIME", help="For example 50ms; 0 removes the delay.")
+    ],
 ) -> Done:
     """Delay all messages from and to a member."""
     await cluster.faults.delay(name, time)
@@ -400,8 +405,10 @@ async def delay(
 async def drop(
     cluster: ProcessCluster,
     name: Name,
-    share: Annotated[float, typer.Argument(parser=_parse_share, metavar="SHARE", help="For example 10%; 0% ends it.")],
+    share: Annotated[
+        float, typer.Argument(parser=_parse_share, metavar="SHARE", help="For example 10%; 0% stops the loss.")
+    ],
 ) -> Done:
-    """Lose some messages from and to a member."""
+    """Drop a percentage of the messages from and to a member."""
     await cluster.faults.drop(name, share)
     return f"{share:.0%} of the messages from and to {name} are lost", {"member": name, "drop": share}

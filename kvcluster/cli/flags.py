@@ -1,4 +1,4 @@
-"""Parses the flags of `kvcluster serve`: etcd's names, in Go's syntax (-name, --name=value, --name value, --switch).
+"""Parses the flags of `kvcluster serve`: etcd's names, in Go's syntax (upstream: server/etcdmain/config.go).
 
     FLAGS     supported    default and help text; the default determines the type. Most are fields of ServerConfig
     IGNORED   accepted     without effect; clients cannot notice it
@@ -29,14 +29,17 @@ FLAGS: dict[str, tuple[Default, str]] = {
     ),
     "cert-file": ("", "Certificate file for https:// client URLs."),
     "key-file": ("", "Private key file for --cert-file."),
-    "trusted-ca-file": ("", "CA file for checking client certificates."),
-    "client-cert-auth": (False, "Require client certificates. With authentication, the Common Name is the user."),
+    "trusted-ca-file": ("", "CA file for verifying client certificates."),
+    "client-cert-auth": (
+        False,
+        "Require client certificates (mTLS). With authentication, the Common Name is the user.",
+    ),
     "client-crl-file": ("", "Revocation list for client certificates."),
     "auto-tls": (False, "Generate a certificate for https:// client URLs at the start."),
     "peer-cert-file": ("", "Certificate file for connections between members."),
     "peer-key-file": ("", "Private key file for --peer-cert-file."),
-    "peer-trusted-ca-file": ("", "CA file for checking the certificates of members."),
-    "peer-client-cert-auth": (False, "Require certificates of members."),
+    "peer-trusted-ca-file": ("", "CA file for verifying the certificates of members."),
+    "peer-client-cert-auth": (False, "Require client certificates from peers (mTLS)."),
     "peer-crl-file": ("", "Revocation list for certificates of members."),
     "peer-auto-tls": (
         False,
@@ -48,8 +51,8 @@ FLAGS: dict[str, tuple[Default, str]] = {
         "",
         "Cipher suites for TLS 1.2, separated by commas, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256.",
     ),
-    "tls-min-version": ("", "Oldest TLS version to accept: TLS1.2 or TLS1.3."),
-    "tls-max-version": ("", "Newest TLS version to accept: TLS1.2 or TLS1.3."),
+    "tls-min-version": ("", "Minimum TLS version to accept: TLS1.2 or TLS1.3."),
+    "tls-max-version": ("", "Maximum TLS version to accept: TLS1.2 or TLS1.3."),
     "log-format": ("console", "Format of log messages: console or json."),
     "log-outputs": ("default", "Where to log, separated by commas: stderr, stdout, default (stderr) or file paths."),
 }
@@ -120,7 +123,7 @@ def is_experimental(name: str) -> bool:
 
 
 def parse_value(where: str, name: str, text: str) -> Default:
-    """Parses a flag's value. where: the beginning of an error text. Raises ConfigError."""
+    """Parses a flag's value. `where` prefixes the error message. Raises ConfigError."""
     default = FLAGS[name][0]
     if isinstance(default, bool):
         if text not in _TRUE and text not in _FALSE:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 
 from kvcluster.errors import ConfigError
-from kvcluster.terminal import Lines
+from kvcluster.terminal import LogFormatter
 
 FORMATS = ("console", "json")
 _LEVELS = {
@@ -41,7 +41,7 @@ class JsonFormatter(logging.Formatter):
 
 
 def set_up_logs(level: str, format: str, outputs: Sequence[str]) -> None:
-    """outputs: stderr, stdout, default, or file paths. Raises ConfigError."""
+    """Configures the root logger. Outputs are stderr, stdout, default or file paths. Raises ConfigError."""
     if format not in FORMATS:
         raise ConfigError(f'--log-format: "{format}" is not one of {", ".join(FORMATS)}')
     handlers: list[logging.Handler] = []
@@ -55,7 +55,7 @@ def set_up_logs(level: str, format: str, outputs: Sequence[str]) -> None:
                 handlers.append(logging.FileHandler(output))
             except OSError as error:
                 raise ConfigError(f"--log-outputs: cannot write {output}: {error.strerror}") from error
-    formatter = JsonFormatter() if format == "json" else Lines()
+    formatter = JsonFormatter() if format == "json" else LogFormatter()
     for handler in handlers:
         handler.setFormatter(formatter)
     logging.basicConfig(level=_LEVELS[level], handlers=handlers)

@@ -14,8 +14,8 @@ from kvcluster.terminal import say
 
 STOP_S = 1.9
 STDOUT = 1
-READER_GONE = 128 + 13
-"""The exit code of programs that SIGPIPE ends, because nobody reads their output."""
+SIGPIPE_EXIT_CODE = 128 + 13
+"""The exit code of a process killed by SIGPIPE."""
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
 
 
@@ -32,7 +32,7 @@ def _new_loop() -> asyncio.AbstractEventLoop:
 
 
 async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float) -> int:
-    """SIGINT and SIGTERM cancel the command. A second signal ends the process, and so does taking longer than stop_s."""
+    """SIGINT and SIGTERM cancel the command. The process exits on a second signal, or if that takes longer than stop_s."""
     loop = asyncio.get_running_loop()
     task = asyncio.ensure_future(command())
     stopping = False
@@ -53,7 +53,7 @@ async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float) -
     try:
         return await task
     except asyncio.CancelledError:
-        if not stopping:  # a defect: the command has cancelled itself
+        if not stopping:  # a bug: the command has cancelled itself
             raise
         return 0
 
@@ -62,7 +62,7 @@ def run_command(
     command: Callable[[], Awaitable[int]],
     *errors: type[Exception],
     stop_s: float = STOP_S,
-    program: str = "kvcluster",
+    prog: str = "kvcluster",
     new_event_loop: LoopFactory | None = None,
     error_code: int = 1,
 ) -> int:
@@ -74,17 +74,17 @@ def run_command(
     try:
         with asyncio.Runner(loop_factory=new_event_loop or _new_loop) as runner:
             code = runner.run(_until_stopped(command, stop_s))
-        return code if _is_output_read() else READER_GONE
+        return code if _is_output_read() else SIGPIPE_EXIT_CODE
     except UsageError as error:
-        return fail(str(error), 2, program)
+        return fail(str(error), 2, prog)
     except errors as error:
         if not _is_output_read() and isinstance(error, BrokenPipeError):
-            return READER_GONE
-        return fail(str(error) or type(error).__name__, error_code, program)
+            return SIGPIPE_EXIT_CODE
+        return fail(str(error) or type(error).__name__, error_code, prog)
 
 
 def _is_output_read() -> bool:
-    """Returns False if nobody reads the output any more, such as `head` after its last line. This is no error to report."""
+    """Returns False if nobody reads the output any more, such as `head` after its last line. That is not an error."""
     if not hasattr(select, "poll"):  # Windows
         return True
     output = select.poll()
@@ -95,7 +95,7 @@ def _is_output_read() -> bool:
     return False
 
 
-def fail(text: str, code: int, program: str = "kvcluster") -> int:
+def fail(text: str, code: int, prog: str = "kvcluster") -> int:
     """Prints the error to stderr and returns the exit code."""
-    say(f"{program}: {text}", file=sys.stderr)
+    say(f"{prog}: {text}", file=sys.stderr)
     return code

@@ -1,4 +1,4 @@
-"""Implements `kvcluster serve`: runs one member until a signal comes or the other members reject it."""
+"""Implements `kvcluster serve`: runs one member until it gets a signal or its peers reject it."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from kvcluster.configuration.config import ServerConfig, TlsFiles
 from kvcluster.configuration.settings import build, split_list
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.peer import PeerRejectedError
-from kvcluster.process.gc_tuning import Collector
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.gc_tuning import GcTuner
+from kvcluster.process.tasks import cancel_tasks
 from kvcluster.server import SERVER_VERSION, Server
 from kvcluster.terminal import say
 
 log = logging.getLogger("kvcluster")
 
 SWITCH_S = 0.0001
-"""How long the thread that writes the WAL waits for the interpreter if the event loop is busy. Python's default, 5 ms, is longer
+"""How long the thread that writes the WAL waits for the GIL if the event loop is busy. Python's default, 5 ms, is longer
 than most fsyncs."""
 
 
@@ -56,7 +56,7 @@ def main_serve(arguments: Sequence[str]) -> int:
         log.warning("--%s is accepted and ignored", flag)
     if overruled:
         log.warning("--config-file is given: all other flags and ETCD_ variables are ignored")
-    # Programs that read JSON logs stop at a line that is none.
+    # Parsers of JSON logs stop at a line that is not JSON.
     announce = log.info if flags["log-format"] == "json" else partial(say, flush=True)
     return run_command(
         lambda: _serve(config, compaction, announce), UsageError, KvClusterError, PeerRejectedError, OSError
@@ -119,7 +119,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
                 "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
                 config.listen_peer_urls[0],
             )
-        Collector().start()
+        GcTuner().start()
         gc.enable()  # cli/__init__.py has disabled it for the imports and for loading the data
         announce(f"serving on {server.client_url}")
         tasks.append(asyncio.ensure_future(_report_ready(server)))
@@ -131,7 +131,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
             await asyncio.shield(server.failed)  # another member rejects this one: raises its reason
         return 0
     finally:
-        await end_tasks(tasks)
+        await cancel_tasks(tasks)
         await server.stop()
 
 

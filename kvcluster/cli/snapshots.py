@@ -41,14 +41,14 @@ def _run(command: Callable[[], Awaitable[None]]) -> Never:
 def save(
     file: File,
     endpoints: Annotated[
-        str, typer.Option(envvar="ETCDCTL_ENDPOINTS", help="Client URLs of the cluster, ours or etcd's, with commas.")
+        str, typer.Option(envvar="ETCDCTL_ENDPOINTS", help="Comma-separated client URLs of any etcd cluster.")
     ] = "http://127.0.0.1:2379",
     user: Annotated[str, typer.Option(envvar="ETCDCTL_USER", help="NAME:PASSWORD of a user with the role root.")] = "",
-    cacert: Annotated[str, typer.Option(envvar="ETCDCTL_CACERT", help="CA file for checking the server.")] = "",
+    cacert: Annotated[str, typer.Option(envvar="ETCDCTL_CACERT", help="CA file for verifying the server.")] = "",
     cert: Annotated[str, typer.Option(envvar="ETCDCTL_CERT", help="Certificate file of this client.")] = "",
     key: Annotated[str, typer.Option(envvar="ETCDCTL_KEY", help="Private key file for --cert.")] = "",
 ) -> None:
-    """Save the store of a running cluster."""
+    """Save a snapshot of a running cluster."""
     name, _, password = user.partition(":")
 
     async def command() -> None:
@@ -78,14 +78,14 @@ def restore(
         str, typer.Option(help="URLs that the other members use to reach this one.")
     ] = "http://127.0.0.1:2380",
     bump_revision: Annotated[
-        int, typer.Option(min=0, help="Raise the revision by so much, so that watchers notice the restore.")
+        int, typer.Option(min=0, help="Increase the revision by this amount, so that watchers notice the restore.")
     ] = 0,
     mark_compacted: Annotated[
         bool, typer.Option("--mark-compacted", help="Accepted as in etcdutl; --bump-revision always does it.")
     ] = False,
     skip_hash_check: SkipHashCheck = False,
 ) -> None:
-    """Create the data of a member of a new cluster. Run it once for each member."""
+    """Restore a snapshot into the data directory of a new cluster's member. Run it once per member."""
     config = ServerConfig(
         name=name,
         data_dir=str(data_dir),

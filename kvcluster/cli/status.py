@@ -19,8 +19,8 @@ from kvcluster.links import Links
 from kvcluster.terminal import new_console, say
 
 WATCH_S = 0.5
-SAID = ("the process has ended", "the process is paused", NoLeaderError.text)
-"""Errors that the column STATE tells, so that they need no line below the table."""
+SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.text)
+"""Errors that the STATE column already shows, so they need no line below the table."""
 _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}
 
 
@@ -40,7 +40,7 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
         numbers = [f"{row.term}", f"{row.revision}", f"{row.lag}", f"{row.db_size_bytes / 1024:,.0f} kB"]
         state = Text(row.state, _STYLES.get(row.state, "red"))
         table.add_row(row.name, state, *(numbers if row.id else [""] * 4), row.url)
-    wrong = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SAID]
+    wrong = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SHOWN_IN_STATE]
     wrong += describe_alarms(rows)
     return Group(table, *map(Text, wrong + (_describe(links) if links else []) + _describe_quorum(rows)))
 
@@ -48,12 +48,12 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
 def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
     """What does not work without a quorum or a leader; empty if there are both."""
     voters = [row for row in rows if row.state != "learner"]
-    answering, needed = sum(row.id != 0 for row in voters), len(voters) // 2 + 1
-    if answering >= needed and any(row.leader for row in rows):
+    responding, needed = sum(row.id != 0 for row in voters), len(voters) // 2 + 1
+    if responding >= needed and any(row.leader for row in rows):
         return []
-    why = f"no quorum: {answering} of {len(voters)} members answer, {needed} are needed"
+    why = f"no quorum: {responding} of {len(voters)} members respond, {needed} are needed"
     return [
-        why if answering < needed else "no leader: the members are electing one, or cannot reach each other",
+        why if responding < needed else "no leader: the members are electing one, or cannot reach each other",
         "Meanwhile, writes, leases, locks and ordinary reads fail.",
         "What members already have can be read, but may be old: etcdctl get --consistency=s KEY",
     ]
@@ -84,7 +84,7 @@ async def show_status(cluster: ProcessCluster, *, as_json: bool) -> list[MemberS
 
 
 async def watch_status(cluster: ProcessCluster, *, as_json: bool) -> None:
-    """Keeps the table up to date until the cluster is ended. as_json: prints a line for each change instead."""
+    """Keeps the table up to date until the cluster is stopped. as_json: prints a line for each change instead."""
     if as_json:
         before = ""
         while True:

@@ -1,6 +1,6 @@
-"""Lets commands of typer have configurations as parameters: each field that is declared with a Flag becomes a flag.
+"""Generates typer options from configuration classes: each field declared with a Flag becomes an option.
 
-Also adds the flag --version to both programs.
+It also adds --version to both CLIs.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def with_flags(command: Callable[..., None]) -> Callable[..., None]:
 def with_parameters(
     command: Callable[..., None], parameters: Iterable[inspect.Parameter], name: str, text: str | None
 ) -> Callable[..., None]:
-    """Shows typer a function as one with these parameters, which it gets as keywords. name, text: of the command."""
+    """Gives a function the signature, name and help text that typer sees. It receives the parameters as keywords."""
     expanded = [parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY) for parameter in parameters]
     command.__name__, command.__doc__ = name, text
     command.__signature__ = inspect.Signature(expanded)  # type: ignore[attr-defined]
@@ -73,15 +73,15 @@ def with_parameters(
 
 
 def add_version_flag(app: typer.Typer, served: Callable[[], str]) -> None:
-    """Gives a program the flag --version. served: returns the API that it serves, with its version."""
+    """Adds --version to a CLI. `served` returns the name and version of the API that it implements."""
 
     def show(is_wanted: bool) -> None:
         if is_wanted:
             import platform  # here, because the imports would take a fifth of the time of --help
 
-            from kvcluster.version import program_name
+            from kvcluster.version import build_version
 
-            say(f"{program_name()} ({served()}, Python {platform.python_version()})")
+            say(f"{build_version()} ({served()}, Python {platform.python_version()})")
             raise typer.Exit
 
     def common(

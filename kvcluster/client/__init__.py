@@ -1,4 +1,4 @@
-"""Clients of the store: the common interface, and a client that speaks gRPC to any etcd v3 server.
+"""etcd v3 clients: the common interface, and a gRPC client for any etcd v3 server.
 
     from kvcluster.client import connect
 
@@ -8,12 +8,13 @@
             print(batch.events)
             break
 
-calls, admin      all RPCs as methods        concurrency   locks, elections, transactions that retry (STM)
-namespace         keys under a prefix        sync          blocking client for programs without an event loop
+calls, admin      all RPCs as methods        concurrency   locks, elections, software transactional memory
+namespace         keys under a prefix        sync          blocking client for code without an event loop
 
-Read interface.py first: its protocols and records are shared with the embedded client (kvcluster.embedded).
+Read interface.py first: the embedded client (kvcluster.embedded) shares its protocols and types. Modules are imported
+lazily, because the embedded client needs only the interface.
 
-Modules are loaded on first use: the embedded client needs only the interface.
+Upstream: etcd's client/v3.
 """
 
 from typing import TYPE_CHECKING
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from kvcluster.client.channel import Channel, open_channel
     from kvcluster.client.concurrency import Election, Lock, NoLeader, NotLeader, Session, SessionExpired, Stm, run_stm
     from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
-    from kvcluster.client.errors import ClientClosedError, RpcError, UnavailableError, error_of, is_safe_to_repeat
+    from kvcluster.client.errors import ClientClosedError, RpcError, UnavailableError, error_of, is_retryable
     from kvcluster.client.interface import (
         KV,
         Client,
@@ -59,80 +60,5 @@ if TYPE_CHECKING:
     from kvcluster.client.namespace import Namespaced
     from kvcluster.client.queue import WatchQueue
     from kvcluster.client.remote import RemoteClient, connect
-
-__all__ = [
-    "KV",
-    "READ",
-    "READWRITE",
-    "WRITE",
-    "Alarm",
-    "Channel",
-    "Client",
-    "ClientClosedError",
-    "Compare",
-    "DeleteOp",
-    "DeleteResult",
-    "Election",
-    "Endpoint",
-    "Event",
-    "GetResult",
-    "KeepAlive",
-    "KeyValue",
-    "Lease",
-    "LeaseInfo",
-    "LeaseLost",
-    "Lock",
-    "MemberInfo",
-    "Namespaced",
-    "NoLeader",
-    "NotLeader",
-    "Op",
-    "Permission",
-    "PutIfResult",
-    "PutOp",
-    "PutResult",
-    "RangeOp",
-    "RangeOptions",
-    "RangeResult",
-    "RemoteClient",
-    "RpcError",
-    "Session",
-    "SessionExpired",
-    "Status",
-    "Stm",
-    "TlsConfig",
-    "TxnOp",
-    "TxnResult",
-    "UnaryCalls",
-    "UnavailableError",
-    "Watch",
-    "WatchBatch",
-    "WatchQueue",
-    "Watcher",
-    "codec",
-    "connect",
-    "error_of",
-    "is_safe_to_repeat",
-    "keep_alive",
-    "open_channel",
-    "parse_endpoints",
-    "prefix_end",
-    "run_stm",
-]
-
-if not TYPE_CHECKING:
-    __getattr__ = lazy_getattr(
-        __name__,
-        interface=__all__,
-        admin=["READ", "READWRITE", "WRITE", "Alarm", "Permission"],
-        calls=["UnaryCalls"],
-        channel=["Channel", "open_channel"],
-        codec=["codec"],
-        concurrency=["Election", "Lock", "NoLeader", "NotLeader", "Session", "SessionExpired", "Stm", "run_stm"],
-        endpoints=["Endpoint", "TlsConfig", "parse_endpoints"],
-        errors=["ClientClosedError", "RpcError", "UnavailableError", "error_of", "is_safe_to_repeat"],
-        keepalive=["KeepAlive", "LeaseLost", "keep_alive"],
-        namespace=["Namespaced"],
-        queue=["WatchQueue"],
-        remote=["RemoteClient", "connect"],
-    )
+else:
+    __getattr__ = lazy_getattr(__name__)

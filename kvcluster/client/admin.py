@@ -1,6 +1,8 @@
-"""Methods for etcd's administrative RPCs: users and roles, maintenance, and members.
+"""Client methods for etcd's Auth, Maintenance and Cluster services.
 
-Errors are those of kvcluster.errors, with etcd's texts. No error contains a password.
+They raise the errors of kvcluster.errors, with etcd's messages. No error contains a password.
+
+Upstream: client/v3/auth.go, maintenance.go and cluster.go.
 """
 
 from __future__ import annotations
@@ -21,7 +23,13 @@ _PERMISSIONS: tuple[PermissionType, ...] = (READ, WRITE, READWRITE)
 
 
 class Permission(NamedTuple):
-    """type: READ, WRITE or READWRITE. range_end: as in interface.py."""
+    """A role's permission on a key range.
+
+    Attributes:
+        type: READ, WRITE or READWRITE.
+        key: The key, or the start of the range.
+        range_end: The exclusive end of the range. Empty for a single key.
+    """
 
     type: PermissionType
     key: bytes
@@ -29,13 +37,18 @@ class Permission(NamedTuple):
 
 
 class Alarm(NamedTuple):
-    """name: NOSPACE or CORRUPT."""
+    """An active alarm.
+
+    Attributes:
+        member_id: The member that raised it.
+        name: NOSPACE or CORRUPT.
+    """
 
     member_id: int
     name: AlarmType
 
 
-class Message(Protocol):
+class ProtoMessage(Protocol):
     """A protobuf message."""
 
     def SerializeToString(self) -> bytes: ...
@@ -44,47 +57,53 @@ class Message(Protocol):
     def FromString(cls, data: bytes, /) -> Self: ...
 
 
-Answer = TypeVar("Answer", bound=Message)
+Response = TypeVar("Response", bound=ProtoMessage)
 
 
-class Caller:
-    """Base of the groups of calls; a subclass sends the bytes."""
+class RpcSender:
+    """Base class of the RPC method groups. A subclass provides the transport."""
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
-        """Sends one request and returns the response. is_read: repeating it does no harm. Raises the error that the server
-        returned."""
+        """Sends one request and returns the response, or raises the server's error. Reads (`is_read`) are safe to
+        retry.
+        """
         raise NotImplementedError
 
-    async def _send(self, method: str, request: Message | None = None, *, is_read: bool = False) -> bytes:
-        """method: SERVICE/METHOD. request: None: without fields."""
+    async def _send(self, method: str, request: ProtoMessage | None = None, *, is_read: bool = False) -> bytes:
+        """Calls `method`, given as SERVICE/METHOD. A request of None is an empty message."""
         payload = b"" if request is None else request.SerializeToString()
         return await self._call(f"/etcdserverpb.{method}", payload, is_read=is_read)
 
-    async def _ask(self, method: str, answer: type[Answer], request: Message | None = None) -> Answer:
-        """Like `_send`, for a read. Returns the response as a message of the class `answer`."""
-        return answer.FromString(await self._send(method, request, is_read=True))
+    async def _read(self, method: str, response_class: type[Response], request: ProtoMessage | None = None) -> Response:
+        """Sends a read like `_send`, and decodes the response as `response_class`."""
+        return response_class.FromString(await self._send(method, request, is_read=True))
 
 
-class AuthCalls(Caller):
+class AuthCalls(RpcSender):
     """Users, roles and permissions, and enabling authentication (etcd's Auth service)."""
 
     async def authenticate(self, user: str, password: str) -> str:
         """Exchanges the password for a token. Raises AuthFailedError, AuthNotEnabledError."""
         request = pb.AuthenticateRequest(name=user, password=password)
-        return (await self._ask("Auth/Authenticate", pb.AuthenticateResponse, request)).token
+        return (await self._read("Auth/Authenticate", pb.AuthenticateResponse, request)).token
 
     async def auth_enable(self) -> None:
-        """Needs a user root with role root. Raises RootUserNotExistError, RootRoleNotExistError."""
+        """Enables authentication. Requires a user root with the role root.
+
+        Raises:
+            RootUserNotExistError: There is no user root.
+            RootRoleNotExistError: The user root lacks the role root.
+        """
         await self._send("Auth/AuthEnable")
 
     async def auth_disable(self) -> None:
         await self._send("Auth/AuthDisable")
 
     async def auth_is_enabled(self) -> bool:
-        return (await self._ask("Auth/AuthStatus", pb.AuthStatusResponse)).enabled
+        return (await self._read("Auth/AuthStatus", pb.AuthStatusResponse)).enabled
 
     async def user_add(self, user: str, password: str | None) -> None:
-        """password None: the user can only log in with a client certificate."""
+        """Adds a user. With a password of None, the user can authenticate only with a client certificate."""
         options = pb.UserAddOptions(no_password=password is None)
         await self._send("Auth/UserAdd", pb.AuthUserAddRequest(name=user, password=password or "", options=options))
 
@@ -95,11 +114,11 @@ class AuthCalls(Caller):
         await self._send("Auth/UserChangePassword", pb.AuthUserChangePasswordRequest(name=user, password=password))
 
     async def user_roles(self, user: str) -> list[str]:
-        """Raises UserNotFoundError."""
-        return list((await self._ask("Auth/UserGet", pb.AuthUserGetResponse, pb.AuthUserGetRequest(name=user))).roles)
+        """Returns the roles of a user. Raises UserNotFoundError."""
+        return list((await self._read("Auth/UserGet", pb.AuthUserGetResponse, pb.AuthUserGetRequest(name=user))).roles)
 
     async def users(self) -> list[str]:
-        return list((await self._ask("Auth/UserList", pb.AuthUserListResponse)).users)
+        return list((await self._read("Auth/UserList", pb.AuthUserListResponse)).users)
 
     async def user_grant_role(self, user: str, role: str) -> None:
         await self._send("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=user, role=role))
@@ -114,15 +133,15 @@ class AuthCalls(Caller):
         await self._send("Auth/RoleDelete", pb.AuthRoleDeleteRequest(role=role))
 
     async def roles(self) -> list[str]:
-        return list((await self._ask("Auth/RoleList", pb.AuthRoleListResponse)).roles)
+        return list((await self._read("Auth/RoleList", pb.AuthRoleListResponse)).roles)
 
     async def role_permissions(self, role: str) -> list[Permission]:
-        """Raises RoleNotFoundError."""
-        found = await self._ask("Auth/RoleGet", pb.AuthRoleGetResponse, pb.AuthRoleGetRequest(role=role))
+        """Returns the permissions of a role. Raises RoleNotFoundError."""
+        found = await self._read("Auth/RoleGet", pb.AuthRoleGetResponse, pb.AuthRoleGetRequest(role=role))
         return [Permission(_PERMISSIONS[perm.permType], perm.key, perm.range_end) for perm in found.perm]
 
     async def role_grant(self, role: str, type: PermissionType, key: bytes, range_end: bytes = b"") -> None:
-        """type: READ, WRITE or READWRITE; ValueError for any other."""
+        """Grants a role READ, WRITE or READWRITE on a key range. Raises ValueError for any other type."""
         perm = pb.Permission(permType=_PERMISSIONS.index(type), key=key, range_end=range_end)
         await self._send("Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=role, perm=perm))
 
@@ -131,11 +150,11 @@ class AuthCalls(Caller):
         await self._send("Auth/RoleRevokePermission", request)
 
 
-class MaintenanceCalls(Caller):
-    """Act on the member at the current endpoint, except for alarms, which belong to the cluster."""
+class MaintenanceCalls(RpcSender):
+    """etcd's Maintenance service. Calls affect the member at the current endpoint; alarms are cluster-wide."""
 
     async def alarms(self) -> list[Alarm]:
-        found = await self._ask("Maintenance/Alarm", pb.AlarmResponse)
+        found = await self._read("Maintenance/Alarm", pb.AlarmResponse)
         return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType.Name(alarm.alarm))) for alarm in found.alarms]
 
     async def arm(self, alarm: Alarm) -> None:
@@ -154,14 +173,14 @@ class MaintenanceCalls(Caller):
 
     async def hash_kv(self, revision: int = 0) -> int:
         """Hash of everything stored up to a revision; equal on all members. Raises CompactedError, FutureRevisionError."""
-        return (await self._ask("Maintenance/HashKV", pb.HashKVResponse, pb.HashKVRequest(revision=revision))).hash
+        return (await self._read("Maintenance/HashKV", pb.HashKVResponse, pb.HashKVRequest(revision=revision))).hash
 
     async def move_leader(self, member_id: int) -> None:
-        """Only the leader accepts it. Raises NotLeaderError, BadLeaderTransfereeError."""
+        """Transfers leadership. Only the leader accepts this call. Raises NotLeaderError, BadLeaderTransfereeError."""
         await self._send("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=member_id))
 
 
-class MemberCalls(Caller):
+class MemberCalls(RpcSender):
     """Adding, removing and changing members (etcd's Cluster service)."""
 
     async def member_add(self, peer_urls: list[str], *, is_learner: bool = False) -> MemberInfo:
@@ -171,7 +190,7 @@ class MemberCalls(Caller):
         return codec.decode_members([response.member])[0]
 
     async def member_remove(self, id: int) -> None:
-        """Raises MemberNotFoundError, NotEnoughStartedMembersError, UnhealthyClusterError."""
+        """Removes a member. Raises MemberNotFoundError, NotEnoughStartedMembersError, UnhealthyClusterError."""
         await self._send("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=id))
 
     async def member_update(self, id: int, peer_urls: list[str]) -> None:

@@ -1,7 +1,7 @@
-"""Methods for all unary RPCs of etcd, on top of one function that sends a request and returns the response.
+"""Client methods for all unary etcd RPCs, independent of the transport.
 
-RemoteClient sends over gRPC; EmbeddedClient calls the method table of a member in this process, and replaces the most frequent
-methods by faster ones. Requests are built and responses decoded in one place, codec.py.
+RemoteClient sends over gRPC. EmbeddedClient calls the method table of an in-process member, and overrides the most
+frequent methods with faster ones. codec.py builds the requests and decodes the responses.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from kvcluster.errors import LeaseNotFoundError
 
 
 class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls):
-    """Implements interface.KV, interface.Lease, status, members and all of admin.py. A subclass sends the bytes."""
+    """Implements interface.KV, interface.Lease, status, members and all of admin.py. A subclass provides the transport."""
 
     # -- KV ---------------------------------------------------------------------------------------------------------
 
@@ -39,7 +39,7 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls):
         return GetResult(result.kvs[0] if result.kvs else None, result.revision)
 
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
-        response = await self._ask("KV/Range", pb.RangeResponse, codec.build_range(key, range_end, options))
+        response = await self._read("KV/Range", pb.RangeResponse, codec.build_range(key, range_end, options))
         return codec.decode_range(response, response.header.revision)
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
@@ -84,25 +84,25 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls):
         await self._send("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=id))
 
     async def keep_alive_once(self, id: int) -> LeaseInfo:
-        # A stream with one request and one response has the same bytes as a unary call. Renewing twice does no harm.
-        response = await self._ask("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, pb.LeaseKeepAliveRequest(ID=id))
+        # A stream with one request and one response has the same bytes as a unary call. Renewal is idempotent.
+        response = await self._read("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, pb.LeaseKeepAliveRequest(ID=id))
         if response.TTL <= 0:
             raise LeaseNotFoundError
         return LeaseInfo(response.ID, response.TTL, response.TTL)
 
     async def time_to_live(self, id: int, *, keys: bool = False) -> LeaseInfo:
         request = pb.LeaseTimeToLiveRequest(ID=id, keys=keys)
-        return codec.decode_lease_ttl(await self._ask("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse, request))
+        return codec.decode_lease_ttl(await self._read("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse, request))
 
     async def leases(self) -> list[int]:
-        return [lease.ID for lease in (await self._ask("Lease/LeaseLeases", pb.LeaseLeasesResponse)).leases]
+        return [lease.ID for lease in (await self._read("Lease/LeaseLeases", pb.LeaseLeasesResponse)).leases]
 
     # -- the cluster ------------------------------------------------------------------------------------------------
 
     async def status(self) -> Status:
         """Status of the member at the current endpoint."""
-        return codec.decode_status(await self._ask("Maintenance/Status", pb.StatusResponse))
+        return codec.decode_status(await self._read("Maintenance/Status", pb.StatusResponse))
 
     async def members(self) -> list[MemberInfo]:
         """Members as known to the member at the current endpoint; needs no quorum."""
-        return codec.decode_members((await self._ask("Cluster/MemberList", pb.MemberListResponse)).members)
+        return codec.decode_members((await self._read("Cluster/MemberList", pb.MemberListResponse)).members)

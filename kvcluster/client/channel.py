@@ -1,11 +1,11 @@
-"""One gRPC connection to one endpoint: kvcluster.wire on an asyncio transport.
+"""A gRPC channel: one HTTP/2 connection to one endpoint, with kvcluster.wire on an asyncio transport.
 
-    open_channel --TCP--> --preface, SETTINGS--> USABLE --GOAWAY--> LEAVING (calls in flight can finish) --> CLOSED
-                                                   '--- lost, broken, silent, close() -------------------->'
+    open_channel --TCP--> --preface, SETTINGS--> USABLE --GOAWAY--> DRAINING (calls in flight can finish) --> CLOSED
+                                                   '--- lost, broken, silent, close() --------------------->'
 
-All output of one turn of the event loop is written to the socket at once. If calls are in flight and the server has sent
-nothing for two beats of BEAT_S, it is pinged; after a third silent beat the connection is closed. (etcd rejects more than one
-ping per 5 s, and pings without calls.)
+All output of one event loop iteration is written to the socket at once. Keepalive: if calls are in flight and the
+server has been silent for two intervals of KEEPALIVE_S, it is pinged. After a third silent interval the connection is
+closed. (etcd rejects more than one ping per 5 s, and pings without calls.)
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from kvcluster.wire import CLIENT_LIMITS, ClientConnection, ClientStream, Outcom
 log = logging.getLogger(__name__)
 
 CONNECT_TIMEOUT_S = 2.0
-BEAT_S = 5.0
-SILENT_BEATS_TO_PING = 2
+KEEPALIVE_S = 5.0
+SILENT_INTERVALS_TO_PING = 2
 FRAME_HEAD_BYTES = 9
 TLS_ALERT = b"\x15\x03"
-"""How a TLS server begins its answer to plain text."""
+"""The first bytes of a TLS server's response to plaintext."""
 
 
-class StreamHandler(Protocol):
+class StreamReceiver(Protocol):
     """Receives what the server sends on a stream."""
 
     def on_message(self, payload: bytes) -> None: ...
@@ -49,10 +49,17 @@ async def open_channel(
     timeout_s: float = CONNECT_TIMEOUT_S,
     limits: WireLimits = CLIENT_LIMITS,
 ) -> Channel:
-    """Connects, and returns once the server has answered in HTTP/2.
+    """Connects, and returns once the server has responded in HTTP/2.
 
-    context: an ssl.SSLContext for an https endpoint. metadata: sent with every call; read when the call is made. Raises
-    ConnectionLostError with the reason, after `timeout_s` at the latest.
+    Args:
+        endpoint: The server's address.
+        context: An ssl.SSLContext for an https endpoint.
+        metadata: gRPC metadata for every call. It is read at the time of each call.
+        timeout_s: The connection timeout in seconds.
+        limits: The limits of the HTTP/2 connection.
+
+    Raises:
+        ConnectionLostError: The connection failed or timed out.
     """
     loop = asyncio.get_running_loop()
     channel = Channel(endpoint, metadata, limits)
@@ -68,11 +75,11 @@ async def open_channel(
         channel.greeted.cancel()  # nobody waits for it any more
         channel.close()
         if isinstance(error, TimeoutError):
-            raise ConnectionLostError(f"{endpoint} does not answer within {timeout_s:g} s") from None
+            raise ConnectionLostError(f"{endpoint} did not respond within {timeout_s:g} s") from None
         if isinstance(error, UnicodeError):  # the host cannot be a domain name
             raise ConnectionLostError(f"{endpoint}: {error}") from error
         if isinstance(error, OSError) and not isinstance(error, ConnectionLostError):
-            # asyncio's own text names the address again, but not what went wrong.
+            # asyncio's own message names the address again, but not what went wrong.
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)
             raise ConnectionLostError(f"{endpoint}: {reason}") from error
         raise
@@ -80,10 +87,12 @@ async def open_channel(
 
 
 class Channel(asyncio.Protocol):
-    """See the module's contract. Made by `open_channel`.
+    """A connection to one endpoint. Create it with `open_channel`.
 
-    connection: starts calls that end in a callback, without a task or a future. after_read: called once after each read of the
-    socket. on_lost: called with the reason when the connection ends, unless `close` ended it.
+    Attributes:
+        connection: Starts calls that complete with a callback, without a task or a future.
+        after_read: Called once after each read from the socket.
+        on_lost: Called with the reason when the connection is lost, but not after `close`.
     """
 
     def __init__(
@@ -102,9 +111,9 @@ class Channel(asyncio.Protocol):
         self.on_lost: Callable[[str], object] | None = None
         self._transport: asyncio.Transport | None = None
         self._flush_is_scheduled = False
-        self._heard = False
-        self._silent_beats = 0
-        self._beat_timer: asyncio.TimerHandle | None = None
+        self._has_received = False
+        self._silent_intervals = 0
+        self._keepalive_timer: asyncio.TimerHandle | None = None
         self.greeted: asyncio.Future[None] = self._loop.create_future()
         self._greeting = b""
 
@@ -142,7 +151,7 @@ class Channel(asyncio.Protocol):
             return ConnectionLostError(f"{self.endpoint}: {outcome.text}", maybe_done=outcome.was_sent)
         return error_of(outcome.code, outcome.text)
 
-    def open_stream(self, path: str, handler: StreamHandler, metadata: Mapping[str, str]) -> ClientStream:
+    def open_stream(self, path: str, handler: StreamReceiver, metadata: Mapping[str, str]) -> ClientStream:
         """Opens a bidirectional stream. Raises ConnectionLostError if the channel accepts no more calls."""
 
         def on_message(payload: bytes) -> None:
@@ -163,7 +172,7 @@ class Channel(asyncio.Protocol):
         return stream
 
     def close(self) -> None:
-        """Ends the connection at once; calls in flight fail."""
+        """Closes the connection immediately. Calls in flight fail."""
         self.on_lost = None
         self._abort()
 
@@ -175,11 +184,11 @@ class Channel(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
-        self._beat_timer = self._loop.call_later(BEAT_S, self._beat)
+        self._keepalive_timer = self._loop.call_later(KEEPALIVE_S, self._keepalive)
         self._flush()
 
     def data_received(self, data: bytes) -> None:
-        self._heard = True
+        self._has_received = True
         self.connection.receive(data)
         self._flush()
         if self.after_read is not None:
@@ -191,7 +200,7 @@ class Channel(asyncio.Protocol):
             self._greet(data)
 
     def _greet(self, data: bytes) -> None:
-        """A whole frame without a fault is HTTP/2; what a TLS server answers to plain text is shorter than a frame."""
+        """Detects HTTP/2 by a complete, valid frame. A TLS server's response to plaintext is shorter than a frame."""
         self._greeting += data
         if self._greeting.startswith(TLS_ALERT):
             self.greeted.set_exception(ConnectionLostError(f"{self.endpoint} speaks TLS, this connection does not"))
@@ -201,8 +210,8 @@ class Channel(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None  # calls may have been made in this turn, and uvloop raises for a write now
-        if self._beat_timer is not None:
-            self._beat_timer.cancel()
+        if self._keepalive_timer is not None:
+            self._keepalive_timer.cancel()
         text = f"connection lost: {error}" if error is not None else "connection lost"
         fault = self.connection.http2.fault
         reason = (
@@ -221,7 +230,7 @@ class Channel(asyncio.Protocol):
         self.connection.http2.set_writable(True)
         self._flush()
 
-    # -- inside -----------------------------------------------------------------------------------------------------
+    # -- internal ---------------------------------------------------------------------------------------------------
 
     def _schedule_flush(self) -> None:
         if not self._flush_is_scheduled:
@@ -234,17 +243,17 @@ class Channel(asyncio.Protocol):
         if output and self._transport is not None:
             self._transport.write(b"".join(output))
 
-    def _beat(self) -> None:
-        """Runs every BEAT_S: pings a silent server, then gives it up."""
-        if self._heard or not self.connection.call_count:
-            self._silent_beats = 0
+    def _keepalive(self) -> None:
+        """Runs every KEEPALIVE_S: pings a silent server, and then closes the connection."""
+        if self._has_received or not self.connection.call_count:
+            self._silent_intervals = 0
         else:
-            self._silent_beats += 1
-        self._heard = False
-        if self._silent_beats > SILENT_BEATS_TO_PING:
-            log.warning("%s does not answer a ping; closing the connection", self.endpoint)
+            self._silent_intervals += 1
+        self._has_received = False
+        if self._silent_intervals > SILENT_INTERVALS_TO_PING:
+            log.warning("%s did not respond to a ping; closing the connection", self.endpoint)
             self._abort()
             return
-        if self._silent_beats == SILENT_BEATS_TO_PING:
+        if self._silent_intervals == SILENT_INTERVALS_TO_PING:
             self.connection.http2.ping(b"kvclient")
-        self._beat_timer = self._loop.call_later(BEAT_S, self._beat)
+        self._keepalive_timer = self._loop.call_later(KEEPALIVE_S, self._keepalive)

@@ -1,6 +1,7 @@
-"""Converts between the records of interface.py and etcd's protobuf messages. Raises ValueError for invalid records.
+"""Converts between the client's types (interface.py) and etcd's protobuf messages.
 
-build_*: arguments → request messages. decode_*: response messages → records.
+build_*: arguments → request messages; they raise ValueError for invalid arguments. decode_*: response messages →
+results.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def build_txn(compare: Sequence[Compare], success: Sequence[Op], failure: Sequen
 
 
 def build_put_if(key: bytes, value: bytes, mod_revision: int, lease: int) -> pb.TxnRequest:
-    """Puts if the key has this mod_revision, else returns the current pair: how Kubernetes' storage writes."""
+    """Builds the compare-and-swap that Kubernetes' storage uses: put if mod_revision matches, else read the key."""
     return _build_if(key, mod_revision, pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease)))
 
 
@@ -127,7 +128,7 @@ def decode_delete(response: pb.DeleteRangeResponse, revision: int) -> DeleteResu
 
 
 def decode_txn(response: pb.TxnResponse, revision: int) -> TxnResult:
-    """All results in it get the transaction's `revision`, because they all happened at it."""
+    """Decodes a transaction's response. Every nested result gets the transaction's `revision`."""
     return TxnResult(response.succeeded, revision, [_decode_op(one, revision) for one in response.responses])
 
 

@@ -1,4 +1,4 @@
-"""Locks, elections and software transactional memory, with the same keys as etcd's clientv3/concurrency.
+"""Distributed locks, leader election and software transactional memory (STM), compatible with etcd's.
 
     async with Session(client) as session:
         async with Lock(session, b"jobs"):          # excludes `etcdctl lock jobs`, and the reverse
@@ -6,8 +6,11 @@
         election = Election(session, b"leader")
         await election.campaign(b"me")
 
-Each contender puts a key `name/lease` (the lease in hexadecimal) and waits until the key created before its own is deleted. The
-lease is kept alive while the session's block runs; when it ends, its locks and leaderships end too.
+Each contender puts a key `name/lease` (the lease ID in hexadecimal) and waits until the key created before its own is
+deleted. The lease is kept alive while the session's block runs. When the lease expires or is revoked, its locks and
+leaderships are released.
+
+Upstream: client/v3/concurrency.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ DEFAULT_TTL_S = 60
 
 
 class SessionExpired(KvClusterError):
-    """The session's key is gone, because its lease has ended."""
+    """The session's key is gone, because its lease expired or was revoked."""
 
     text = "mutex: session is expired"
 
@@ -45,10 +48,25 @@ class NoLeader(KvClusterError):
 
 
 class Session:
-    """A lease that is kept alive during the `async with` block and revoked at its end. LeaseLost interrupts the block."""
+    """A lease that is kept alive during an `async with` block and revoked on exit.
+
+    Locks and elections need a session, so that they are released when their holder crashes. If the lease is lost, the
+    block is cancelled and raises LeaseLost.
+
+    Example:
+
+        async with Session(client, ttl_s=10) as session:
+            await client.put(b"workers/a", b"up", lease=session.lease)
+    """
 
     def __init__(self, client: Client, *, ttl_s: int = DEFAULT_TTL_S, lease: int = 0) -> None:
-        """lease: an existing lease to use; it is not revoked at the end."""
+        """Creates a session. The lease is granted on entering the block.
+
+        Args:
+            client: A client of any etcd.
+            ttl_s: The TTL of the lease in seconds.
+            lease: The ID of an existing lease to use, which is not revoked on exit. 0 grants a new one.
+        """
         self.client = client
         self.lease = lease
         self._ttl_s = ttl_s
@@ -117,8 +135,20 @@ async def _enter_queue(session: Session, prefix: bytes, value: bytes) -> tuple[b
 
 
 class Lock:
-    """A mutex for the whole cluster: use `async with`, or acquire and release. Two tasks of one session cannot exclude each
-    other."""
+    """A distributed mutex, compatible with `etcdctl lock`.
+
+    Use it with `async with`, or call `acquire` and `release`. The session holds the lock, so two tasks that share a
+    session do not exclude each other.
+
+    Args:
+        session: The session whose lease holds the lock.
+        name: The name of the lock, which is the prefix of its keys.
+
+    Example:
+
+        async with Session(client) as session, Lock(session, b"migrations"):
+            await client.put(b"schema", b"2")
+    """
 
     def __init__(self, session: Session, name: bytes) -> None:
         self._session = session
@@ -127,7 +157,11 @@ class Lock:
         """The key that holds the lock; b"" while it is not held."""
 
     async def acquire(self) -> None:
-        """Waits for the lock. Raises SessionExpired."""
+        """Waits until this session holds the lock.
+
+        Raises:
+            SessionExpired: The session's lease expired while waiting.
+        """
         client = self._session.client
         key = _own_key(self._session, self._prefix)
         try:
@@ -141,7 +175,11 @@ class Lock:
         self.key = key
 
     async def try_acquire(self) -> bool:
-        """Takes the lock if it is free. Returns False if another session holds it."""
+        """Takes the lock if it is free, without waiting.
+
+        Returns:
+            False if another session holds the lock.
+        """
         client = self._session.client
         key = _own_key(self._session, self._prefix)
         try:
@@ -157,6 +195,7 @@ class Lock:
         return True
 
     async def release(self) -> None:
+        """Releases the lock. Does nothing if it is not held."""
         key, self.key = self.key, b""
         if key:
             await self._session.client.delete(key)
@@ -170,7 +209,21 @@ class Lock:
 
 
 class Election:
-    """Elects one leader among several sessions. A session can campaign once at a time."""
+    """Leader election among sessions, compatible with `etcdctl elect`.
+
+    Use it to keep one of several replicas active. A session can run one campaign at a time.
+
+    Args:
+        session: The session whose lease holds the candidacy.
+        name: The name of the election, which is the prefix of its keys.
+
+    Example:
+
+        async with Session(client) as session:
+            election = Election(session, b"scheduler")
+            await election.campaign(b"replica-1")
+            await election.resign()
+    """
 
     def __init__(self, session: Session, name: bytes) -> None:
         self._session = session
@@ -179,7 +232,11 @@ class Election:
         self._revision = 0
 
     async def campaign(self, value: bytes) -> None:
-        """Waits until this session is the leader. The other sessions see `value`."""
+        """Waits until this session is the leader.
+
+        Args:
+            value: The value that observers see while this session leads.
+        """
         client = self._session.client
         try:
             self._key, existing, self._revision = await _enter_queue(self._session, self._prefix, value)
@@ -192,7 +249,14 @@ class Election:
             raise
 
     async def proclaim(self, value: bytes) -> None:
-        """Replaces the leader's value. Raises NotLeader if this session is not the leader any more."""
+        """Replaces the leader's value without a new election.
+
+        Args:
+            value: The new value.
+
+        Raises:
+            NotLeader: This session is not the leader.
+        """
         if not self._key:
             raise NotLeader
         result = await self._session.client.txn(
@@ -202,13 +266,17 @@ class Election:
             raise NotLeader
 
     async def resign(self) -> None:
-        """Gives up the leadership or, while waiting for it, the campaign."""
+        """Gives up leadership, or withdraws from a campaign that is still waiting."""
         key, self._key = self._key, b""
         if key:
             await self._session.client.txn([Compare(key, "create", "==", self._revision)], [DeleteOp(key)])
 
     async def leader(self) -> KeyValue:
-        """The leader's key and value. Raises NoLeader."""
+        """Returns the current leader's key and value.
+
+        Raises:
+            NoLeader: The election has no leader.
+        """
         found = await _read_first(self._session.client, self._prefix)
         if not found.kvs:
             raise NoLeader
@@ -269,10 +337,17 @@ class Stm:
 
 
 async def run_stm(client: Client, transaction: Callable[[Stm], Awaitable[T]]) -> T:
-    """Runs `transaction(stm)`, again if a key that it read has changed before the commit. Returns what the last run returned.
+    """Runs a function as a serializable transaction, and retries it on conflict.
 
-    Serializable software transactional memory: everything that was read is compared at the commit. The function may run several
-    times, so it should have no effects except through `stm`.
+    Every key that the function read is compared at commit. The function may run several times, so it should have no
+    side effects except through its argument.
+
+    Args:
+        client: A client of any etcd.
+        transaction: The function. It reads and writes through the Stm that it receives.
+
+    Returns:
+        The result of the run that was committed.
     """
     while True:
         stm = Stm(client)

@@ -12,18 +12,18 @@ DEFAULT_PORT = 2379
 
 
 class TlsConfig(NamedTuple):
-    """Files in PEM format."""
+    """A client's TLS settings. Files are in PEM format."""
 
-    # The authorities that servers are checked with. Default: the system's.
+    # The CA bundle that verifies servers. Default: the system's.
     ca_file: str = ""
-    # This client's certificate and key.
+    # The client certificate and key, for mTLS.
     cert_file: str = ""
     key_file: str = ""
     insecure_skip_verify: bool = False
 
 
 class Endpoint(NamedTuple):
-    """One address; `str()` gives the URL. path: of a unix socket; host and port are then empty."""
+    """A server address; `str()` returns its URL. For a Unix socket, `path` is set and host and port are empty."""
 
     host: str
     port: int

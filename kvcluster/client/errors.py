@@ -1,7 +1,9 @@
-"""Maps a gRPC status to an error of kvcluster.errors: by etcd's error text, or by the code if the text is unknown.
+"""Maps gRPC statuses to the errors of kvcluster.errors, and decides which errors are retryable.
 
-etcd's clients do the same: the text identifies the error, the code only its class (api/v3rpc/rpctypes). The opposite
-direction is kvcluster/rpc/status.py.
+As in etcd's clients, the message identifies the error. The code is used only if the message is unknown.
+kvcluster/rpc/status.py maps in the opposite direction.
+
+Upstream: api/v3rpc/rpctypes, client/v3/retry.go.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ UNAVAILABLE = 14
 
 
 class RpcError(EtcdError):
-    """An error without a class of its own in kvcluster.errors. Has the server's text; `code` is the gRPC code."""
+    """An error without its own class in kvcluster.errors. It has the server's message, and the gRPC code in `code`."""
 
     def __init__(self, text: str | None = None, *, code: int = 2) -> None:
         super().__init__(text)
@@ -27,7 +29,7 @@ class RpcError(EtcdError):
 
 
 class UnavailableError(RpcError):
-    """The server cannot answer now (gRPC code 14), with an unknown text. Reads are retried on another endpoint."""
+    """gRPC code 14 (UNAVAILABLE) with an unknown message. Reads are retried on another endpoint."""
 
 
 class ClientClosedError(errors.StoppedError):
@@ -65,7 +67,7 @@ def error_of(code: int, text: str) -> KvClusterError | TimeoutError:
 def error_of_reason(reason: str, compact_revision: int) -> EtcdError:
     """The error for a cancelled watch, from WatchResponse.compact_revision and cancel_reason.
 
-    The reason is etcd's error text, or a whole gRPC error: "rpc error: code = … desc = (text)".
+    The reason is etcd's error message, or a whole gRPC error: "rpc error: code = … desc = (text)".
     """
     if compact_revision or reason == errors.CompactedError.text:
         return errors.CompactedError(compact_revision=compact_revision)
@@ -74,7 +76,7 @@ def error_of_reason(reason: str, compact_revision: int) -> EtcdError:
 
 
 TOKEN_ERRORS = (errors.InvalidAuthTokenError, errors.AuthOldRevisionError, errors.UserEmptyError)
-"""Errors after which a client with a password has to log in again: its token has expired, or permissions have changed."""
+"""Errors after which a client with a password must authenticate again: its token expired, or permissions changed."""
 
 _UNAVAILABLE = (
     UnavailableError,
@@ -86,11 +88,11 @@ _UNAVAILABLE = (
 _NEVER_PROPOSED = (errors.NoLeaderError, errors.ProposalDroppedError)
 
 
-def is_safe_to_repeat(error: BaseException, *, is_read: bool) -> bool:
-    """Whether the same request may be sent again, to another endpoint.
+def is_retryable(error: BaseException, *, is_read: bool) -> bool:
+    """Returns whether the request may be retried on another endpoint.
 
-    A read: if the server was unavailable (gRPC code 14) or the connection was lost. A write: only if it certainly did not happen,
-    because it was never sent or the member said that it never entered the log (etcd: clientv3/retry.go).
+    A read is retried if the server was unavailable (gRPC code 14) or the connection was lost. A write is retried only
+    if it certainly had no effect: it was never sent, or the member reported that it never entered the Raft log.
     """
     if isinstance(error, ConnectionLostError):
         return is_read or not error.maybe_done

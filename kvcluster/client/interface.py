@@ -1,12 +1,10 @@
-"""The interface of all clients of the store: protocols and records.
+"""The etcd client interface: the KV, Watch and Lease protocols, and their request and result types.
 
-`KV`, `Watch` and `Lease` are protocols with two implementations: `client.remote` speaks gRPC to any etcd v3 endpoint,
-`kvcluster.embedded` calls a member in the same process. They behave alike: the same tests run on both. The API server
-(apiserver/server/storage) uses only this module.
+There are two implementations: `client.remote` speaks gRPC to any etcd v3 endpoint, and `kvcluster.embedded` calls a
+member in the same process. The same tests run on both. The API server (apiserver/server/storage) depends only on this
+module.
 
-Keys and values are bytes. `range_end` is etcd's: empty for one key, b"\\x00" for every key from `key` on, otherwise the range is
-[key, range_end). Revision 0 means the newest. Every method raises errors of kvcluster.errors with etcd's texts; the remote client
-also raises TimeoutError, and ConnectionLostError (an OSError) if no endpoint answers.
+Upstream: the KV, Watcher and Lease interfaces of client/v3.
 """
 
 from __future__ import annotations
@@ -17,7 +15,16 @@ from typing import Literal, NamedTuple, Protocol, Self, TypedDict, Unpack
 
 
 class KeyValue(NamedTuple):
-    """One version of a key."""
+    """One version of a key (etcd's mvccpb.KeyValue).
+
+    Attributes:
+        key: The key.
+        value: The value.
+        create_revision: The revision at which the key was last created.
+        mod_revision: The revision of this version.
+        version: The number of puts since the key was created.
+        lease: The ID of the attached lease, or 0.
+    """
 
     key: bytes
     value: bytes
@@ -28,7 +35,13 @@ class KeyValue(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A change: a put (kv is the new version) or a delete (kv carries only key and mod_revision)."""
+    """A watch event: a put or a delete.
+
+    Attributes:
+        is_delete: Whether the key was deleted.
+        kv: The new version. For a delete, only key and mod_revision are set.
+        prev_kv: The previous version, if the watch asked for it.
+    """
 
     is_delete: bool
     kv: KeyValue
@@ -49,7 +62,7 @@ class RangeOptions(TypedDict, total=False):
     count_only: bool
     """Return only the number of keys."""
     serializable: bool
-    """Read what one member has, which may be old, instead of asking the leader."""
+    """Read the member's local state, which may be stale, instead of doing a linearizable read."""
     sort_order: Literal["NONE", "ASCEND", "DESCEND"]
     sort_target: Literal["KEY", "VERSION", "CREATE", "MOD", "VALUE"]
     """What to sort by. The default is the order of the keys."""
@@ -61,14 +74,26 @@ class RangeOptions(TypedDict, total=False):
 
 
 class GetResult(NamedTuple):
-    """kv is None if the key does not exist; revision is the store's at the time of the read."""
+    """The result of `get`.
+
+    Attributes:
+        kv: The key-value pair, or None if the key does not exist.
+        revision: The store's revision at the time of the read.
+    """
 
     kv: KeyValue | None
     revision: int
 
 
 class RangeResult(NamedTuple):
-    """kvs in key order; count ignores the limit; more: the limit left out some pairs."""
+    """The result of `range`.
+
+    Attributes:
+        kvs: The key-value pairs, in key order unless sorted otherwise.
+        count: The number of keys in the range, regardless of the limit.
+        more: Whether the limit left out some pairs.
+        revision: The store's revision at the time of the read.
+    """
 
     kvs: list[KeyValue]
     count: int  # type: ignore[assignment]  # hides tuple.count, which nobody wants here
@@ -77,14 +102,25 @@ class RangeResult(NamedTuple):
 
 
 class PutResult(NamedTuple):
-    """revision: of this write. prev_kv: what was there before, if the call asked for it."""
+    """The result of `put`.
+
+    Attributes:
+        revision: The revision of this write.
+        prev_kv: The previous version, if the call asked for it.
+    """
 
     revision: int
     prev_kv: KeyValue | None = None
 
 
 class DeleteResult(NamedTuple):
-    """deleted: the number of keys. prev_kvs: what was there before, if the call asked for it."""
+    """The result of `delete`.
+
+    Attributes:
+        deleted: The number of deleted keys.
+        revision: The store's revision after the call.
+        prev_kvs: The deleted pairs, if the call asked for them.
+    """
 
     deleted: int
     revision: int
@@ -92,7 +128,13 @@ class DeleteResult(NamedTuple):
 
 
 class PutIfResult(NamedTuple):
-    """Result of put_if and delete_if. succeeded False: the key had another mod_revision, and kv is the current pair (or None)."""
+    """The result of `put_if` and `delete_if`.
+
+    Attributes:
+        succeeded: False if the key had a different mod_revision.
+        revision: The store's revision after the call.
+        kv: After a conflict, the current pair, or None if the key does not exist.
+    """
 
     succeeded: bool
     revision: int
@@ -102,8 +144,12 @@ class PutIfResult(NamedTuple):
 class Compare(NamedTuple):
     """A condition of a transaction.
 
-    target: what is compared; "create" and "mod" are revisions. result: the operator.
-    operand: int, or bytes for target "value".
+    Attributes:
+        key: The key to check.
+        target: The field to compare. "create" and "mod" are the create and mod revisions.
+        result: The comparison operator.
+        operand: The value to compare with: bytes for the target "value", otherwise an int.
+        range_end: If set, the condition must hold for every key in [key, range_end).
     """
 
     key: bytes
@@ -114,7 +160,7 @@ class Compare(NamedTuple):
 
 
 class PutOp(NamedTuple):
-    """A write in a transaction. Takes the arguments of `KV.put`."""
+    """A put in a transaction. It takes the arguments of `KV.put`."""
 
     key: bytes
     value: bytes
@@ -123,7 +169,7 @@ class PutOp(NamedTuple):
 
 
 class DeleteOp(NamedTuple):
-    """A deletion in a transaction. Takes the arguments of `KV.delete`."""
+    """A delete in a transaction. It takes the arguments of `KV.delete`."""
 
     key: bytes
     range_end: bytes = b""
@@ -132,7 +178,7 @@ class DeleteOp(NamedTuple):
 
 @dataclass(init=False, slots=True)
 class RangeOp:
-    """A range read. Takes the same arguments as `KV.range`."""
+    """A range read in a transaction. It takes the arguments of `KV.range`."""
 
     key: bytes
     range_end: bytes
@@ -145,7 +191,7 @@ class RangeOp:
 
 
 class TxnOp(NamedTuple):
-    """A nested transaction."""
+    """A nested transaction. It takes the arguments of `KV.txn`."""
 
     compare: Sequence[Compare] = ()
     success: Sequence[Op] = ()
@@ -156,7 +202,13 @@ Op = PutOp | DeleteOp | RangeOp | TxnOp
 
 
 class TxnResult(NamedTuple):
-    """results: one per operation of the branch that ran, each of the type that the method of that name returns."""
+    """The result of `txn`.
+
+    Attributes:
+        succeeded: Whether all conditions held.
+        revision: The store's revision after the transaction.
+        results: One result for each operation of the branch that ran.
+    """
 
     succeeded: bool
     revision: int
@@ -164,9 +216,11 @@ class TxnResult(NamedTuple):
 
 
 class WatchBatch(NamedTuple):
-    """Events of one or more whole revisions, in order. No events: a progress notification.
+    """A watch response: the events of one or more whole revisions, or a progress notification.
 
-    Every event with a revision <= `revision` has been delivered once a progress batch carries it.
+    Attributes:
+        events: The events in order. Empty in a progress notification.
+        revision: In a progress notification, all events up to this revision have been delivered.
     """
 
     events: list[Event]
@@ -181,7 +235,14 @@ class _LeaseFields(NamedTuple):
 
 
 class LeaseInfo(_LeaseFields):
-    """ttl_s is -1 for a lease that does not exist (as in etcd's LeaseTimeToLive). Each result has its own list of keys."""
+    """The state of a lease.
+
+    Attributes:
+        id: The lease ID.
+        ttl_s: The remaining TTL in seconds. As in etcd, it is -1 if the lease does not exist.
+        granted_ttl_s: The TTL in seconds that the lease was granted with.
+        keys: The attached keys, if the call asked for them. Each result has its own list.
+    """
 
     __slots__ = ()
 
@@ -190,7 +251,15 @@ class LeaseInfo(_LeaseFields):
 
 
 class MemberInfo(NamedTuple):
-    """A member of the cluster. A learner has no vote. peer_urls: for other members. client_urls: for clients."""
+    """A member of the cluster.
+
+    Attributes:
+        id: The member ID.
+        name: The name. It is empty until the member has started.
+        peer_urls: The URLs for other members.
+        client_urls: The URLs for clients.
+        is_learner: Whether it is a learner, which does not vote.
+    """
 
     id: int
     name: str
@@ -200,7 +269,7 @@ class MemberInfo(NamedTuple):
 
 
 class Status(NamedTuple):
-    """Status of one member. leader is 0 if it knows none."""
+    """The status of one member (etcd's StatusResponse). `leader` is 0 if the member knows no leader."""
 
     cluster_id: int
     member_id: int
@@ -216,10 +285,10 @@ class Status(NamedTuple):
 
 
 class Watcher(Protocol):
-    """An open watch: `async for batch in watcher`. Resumes after a lost connection, without missing or repeating events.
+    """An open watch: an async iterator of WatchBatch, and an async context manager that closes it.
 
-    Iteration raises CompactedError if the next revision it needs has been compacted. It ends after close().
-    `async with await client.watch(…) as watcher` closes it at the end of the block.
+    After a lost connection it resumes without missing or duplicating events. Iteration stops after `close`, and raises
+    CompactedError if the next revision has been compacted.
     """
 
     async def __aenter__(self) -> Self:
@@ -233,47 +302,120 @@ class Watcher(Protocol):
     async def __anext__(self) -> WatchBatch: ...
 
     async def request_progress(self) -> None:
-        """Asks for a progress notification, which comes when the watch has caught up (etcd: WatchProgressRequest)."""
+        """Requests a progress notification, which arrives once the watch has caught up (etcd's WatchProgressRequest)."""
 
     async def close(self) -> None:
-        """Ends the watch."""
+        """Cancels the watch."""
 
 
 class KV(Protocol):
-    """Reads and writes keys."""
+    """etcd's KV service: reads and writes keys."""
 
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
-        """Reads one key. serializable: reads what one member has, which may be old, instead of asking the leader."""
+        """Reads one key.
+
+        Args:
+            key: The key.
+            revision: The revision to read at. 0 means the latest.
+            serializable: Read the member's local state, which may be stale, instead of doing a linearizable read.
+
+        Returns:
+            The key-value pair, if it exists, and the store's revision.
+        """
 
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
-        """Reads the keys of a range, in their order."""
+        """Reads a range of keys.
+
+        Args:
+            key: The start of the range.
+            range_end: The exclusive end of the range. See `prefix_end`.
+            **options: The revision, limit, sort order and filters. See RangeOptions.
+
+        Returns:
+            The key-value pairs, by default in key order.
+        """
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
-        """Writes a key. Raises LeaseNotFoundError if the lease has ended."""
+        """Writes a key.
+
+        Args:
+            key: The key.
+            value: The value.
+            lease: The ID of a lease to attach the key to, or 0.
+            prev_kv: Also return the previous version.
+
+        Returns:
+            The revision of the write.
+
+        Raises:
+            LeaseNotFoundError: The lease expired or was revoked.
+        """
 
     async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
-        """Deletes the keys of a range. The result has their number."""
+        """Deletes a key or a range of keys.
+
+        Args:
+            key: The key, or the start of the range.
+            range_end: The exclusive end of the range. Empty for a single key.
+            prev_kv: Also return the deleted pairs.
+
+        Returns:
+            The number of deleted keys, and the revision.
+        """
 
     async def txn(
         self, compare: Sequence[Compare] = (), success: Sequence[Op] = (), failure: Sequence[Op] = ()
     ) -> TxnResult:
-        """Does several operations at once: those of `success` if all conditions in `compare` hold, else those of `failure`."""
+        """Runs an atomic if-then-else transaction.
+
+        Args:
+            compare: The conditions.
+            success: The operations to run if all conditions hold.
+            failure: The operations to run otherwise.
+
+        Returns:
+            Which branch ran, and the results of its operations.
+        """
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
-        """Puts if the key's mod_revision is still `mod_revision`; 0: if the key does not exist."""
+        """Writes a key if it is unchanged (compare-and-swap).
+
+        Args:
+            key: The key.
+            value: The value.
+            mod_revision: The expected mod_revision. 0 requires that the key does not exist.
+            lease: The ID of a lease to attach the key to, or 0.
+
+        Returns:
+            Whether the write succeeded and, if not, the current pair.
+        """
 
     async def delete_if(self, key: bytes, *, mod_revision: int) -> PutIfResult:
-        """Deletes if the key's mod_revision is still `mod_revision`."""
+        """Deletes a key if it is unchanged.
+
+        Args:
+            key: The key.
+            mod_revision: The expected mod_revision.
+
+        Returns:
+            Whether the delete succeeded and, if not, the current pair.
+        """
 
     async def compact(self, revision: int, *, physical: bool = False) -> None:
-        """Deletes the versions before a revision that were replaced since. physical: returns when their space is free.
+        """Compacts the history: discards superseded versions before a revision.
 
-        Raises CompactedError if that was done already, and FutureRevisionError.
+        Args:
+            revision: The oldest revision that stays readable.
+            physical: Wait until the space has been freed.
+
+        Raises:
+            CompactedError: The revision has already been compacted.
+            FutureRevisionError: The revision does not exist yet.
         """
 
 
 class Watch(Protocol):
-    """Reports changes."""
+    """etcd's Watch service: streams changes."""
 
     async def watch(
         self,
@@ -284,58 +426,95 @@ class Watch(Protocol):
         prev_kv: bool = False,
         progress_notify: bool = False,
     ) -> Watcher:
-        """Opens a watch; returns once the server has confirmed it, so nothing after this call is missed.
+        """Opens a watch. It returns once the server has confirmed it, so no later change is missed.
 
-        start_revision: the first change that is reported; 0: the next one. progress_notify: the watch also reports from time to
-        time how far it is.
+        Args:
+            key: The key, or the start of the range.
+            range_end: The exclusive end of the range. Empty for a single key.
+            start_revision: The first revision to report. 0 means the next one.
+            prev_kv: Include the previous version in each event.
+            progress_notify: Also deliver periodic progress notifications.
+
+        Returns:
+            The watcher. Close it, or use it with `async with`.
         """
 
 
 class Lease(Protocol):
-    """Leases: their keys are deleted when they end."""
+    """etcd's Lease service. Keys that are attached to a lease are deleted when it expires or is revoked."""
 
     async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
-        """Creates a lease that ends after ttl_s seconds, unless it is renewed. id: 0: the server chooses it."""
+        """Grants a lease, which expires unless it is renewed.
+
+        Args:
+            ttl_s: The TTL in seconds.
+            id: The lease ID. With 0, the server chooses it.
+
+        Returns:
+            The lease's ID and TTL.
+        """
 
     async def revoke(self, id: int) -> None:
-        """Ends a lease. Raises LeaseNotFoundError if it has ended."""
+        """Revokes a lease and deletes its keys.
+
+        Args:
+            id: The lease ID.
+
+        Raises:
+            LeaseNotFoundError: The lease has already expired or been revoked.
+        """
 
     async def keep_alive_once(self, id: int) -> LeaseInfo:
-        """Renews the lease for its full TTL. Raises LeaseNotFoundError if it has ended."""
+        """Renews a lease for its full TTL. Use `keep_alive` to renew it continuously.
+
+        Args:
+            id: The lease ID.
+
+        Raises:
+            LeaseNotFoundError: The lease expired or was revoked.
+        """
 
     async def time_to_live(self, id: int, *, keys: bool = False) -> LeaseInfo:
-        """The seconds that a lease has left. keys: the result also has the keys of the lease."""
+        """Returns the remaining TTL of a lease.
+
+        Args:
+            id: The lease ID.
+            keys: Also return the attached keys.
+        """
 
     async def leases(self) -> list[int]:
-        """The ids of all leases."""
+        """Returns the IDs of all leases."""
 
 
 class Client(KV, Watch, Lease, Protocol):
-    """A client of an etcd. Every method raises errors of kvcluster.errors, with etcd's texts.
+    """An etcd v3 client. Get one from `connect` or `AsyncCluster.client`.
 
-    Arguments of several methods:
+    Keys and values are bytes. As in etcd, a range is [key, range_end). An empty `range_end` selects one key, and a
+    single zero byte selects every key from `key` on.
 
-    key        bytes
-    range_end  the end of a range, which does not belong to it; b"": only the key; b"\\0": all keys from `key` on. See prefix_end
-    value      bytes
-    revision   the state at this revision; 0: the newest
-    lease      id of the lease that the key belongs to; 0: none
-    prev_kv    the result also has what was there before
-    id         of a lease
+    Methods raise the errors of kvcluster.errors, with etcd's messages. The remote client also raises TimeoutError, and
+    ConnectionLostError (an OSError) if no endpoint responds.
     """
 
     async def status(self) -> Status:
-        """The status of one member."""
+        """Returns the status of the member that this client uses."""
 
     async def members(self) -> list[MemberInfo]:
-        """All members of the cluster."""
+        """Returns all members of the cluster."""
 
     async def close(self) -> None:
-        """Ends watches and connections."""
+        """Closes all watches and connections."""
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The range_end for all keys with a prefix; b"\\x00" (every key from `prefix` on) if no key can follow them."""
+    """Returns the `range_end` that selects all keys with a prefix (etcd's GetPrefixRangeEnd).
+
+    Args:
+        prefix: The key prefix.
+
+    Returns:
+        The first key after that range. If there is none, a zero byte, which means every key from `prefix` on.
+    """
     for index in range(len(prefix) - 1, -1, -1):
         if prefix[index] < 0xFF:
             return prefix[:index] + bytes([prefix[index] + 1])

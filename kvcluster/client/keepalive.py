@@ -3,13 +3,13 @@
     async with keep_alive(client, lease) as kept:     # a LeaseInfo, or an id and ttl_s
         ...                                           # work that needs the lease
 
-    RENEWING --the server says it has ended, or no renewal succeeded for a whole TTL--> LOST
+    RENEWING --the server says it is gone, or no renewal succeeded for a whole TTL--> LOST
 
 When the lease is lost, the block is cancelled and the `async with` raises `LeaseLost`, because work under a lock must stop then.
-With interrupt=False the block continues; check `kept.is_lost` or await `kept.lost()`. Leaving the block ends the renewals; the
+With interrupt=False the block continues; check `kept.is_lost` or await `kept.lost()`. Leaving the block stops the renewals; the
 lease itself expires, or its owner revokes it.
 
-A renewal is due after a third of the TTL (as in clientv3). A failed one is repeated after a tenth of the TTL. The TTL counts from
+A renewal is due after a third of the TTL (as in clientv3). A failed one is retried after a tenth of the TTL. The TTL counts from
 the START of the last successful renewal, because the server may have counted from there.
 """
 
@@ -23,15 +23,25 @@ from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError, Stop
 
 
 class LeaseLost(KvClusterError):
-    """The lease has ended, or no renewal succeeded for its whole TTL; the text says which."""
+    """The lease expired or was revoked, or no renewal succeeded for a whole TTL. The message says which."""
 
 
 def keep_alive(client: Lease, lease: LeaseInfo | int, *, ttl_s: int | None = None, interrupt: bool = True) -> KeepAlive:
-    """Keeps `lease` alive while the `async with` block runs.
+    """Keeps a lease alive while an `async with` block runs.
 
-    client: of any etcd. lease: what `grant` has returned, or an id. ttl_s: lifetime of the lease in seconds, required if it is
-    only an id. interrupt: cancels the block when the lease is lost, and raises LeaseLost; otherwise check `is_lost`. Raises
-    ValueError without a lifetime.
+    Leaving the block stops the renewals, but does not revoke the lease.
+
+    Args:
+        client: A client of any etcd.
+        lease: The result of `grant`, or a lease ID.
+        ttl_s: The TTL of the lease in seconds. Required if `lease` is an ID.
+        interrupt: Cancel the block and raise LeaseLost if the lease is lost. If False, check `is_lost`.
+
+    Returns:
+        An async context manager.
+
+    Raises:
+        ValueError: The TTL is not known.
     """
     id, granted_s = (lease.id, lease.granted_ttl_s or lease.ttl_s) if isinstance(lease, LeaseInfo) else (lease, 0)
     ttl_s = ttl_s or granted_s
@@ -41,7 +51,7 @@ def keep_alive(client: Lease, lease: LeaseInfo | int, *, ttl_s: int | None = Non
 
 
 class KeepAlive:
-    """The async context manager that `keep_alive` returns, for one block. See the module."""
+    """The async context manager that `keep_alive` returns. It can be entered once."""
 
     def __init__(self, client: Lease, id: int, ttl_s: int, interrupt: bool) -> None:
         self.id = id
@@ -107,7 +117,7 @@ class KeepAlive:
                 return
             except (OSError, EtcdError) as cause:  # TimeoutError and ConnectionLostError are OSErrors
                 if loop.time() - renewed_s >= self._ttl_s:
-                    reason = str(cause) or "no answer"
+                    reason = str(cause) or "no response"
                     self._end(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}")
                     return
                 await asyncio.sleep(min(self._ttl_s / 10, max(renewed_s + self._ttl_s - loop.time(), 0)))

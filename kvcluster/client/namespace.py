@@ -1,9 +1,11 @@
-"""A client that adds a prefix to every key, and removes it from results (as etcd's clientv3/namespace).
+"""A client wrapper that adds a prefix to every key, and strips it from results.
 
     jobs = Namespaced(client, b"jobs/")
     await jobs.put(b"1", b"new")          # puts jobs/1
 
 All namespaces share the leases.
+
+Upstream: client/v3/namespace.
 """
 
 from __future__ import annotations

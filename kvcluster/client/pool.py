@@ -1,7 +1,8 @@
-"""Connection pool of one client: one connection per endpoint, opened when needed; all calls use the current endpoint's.
+"""A client's connection pool, with failover between endpoints.
 
-After a failure, `leave(channel)` makes the next endpoint the current one, unless another call has already done so. Calls in
-flight on the old connection continue; it is closed with the pool or by the server.
+There is one connection per endpoint, opened on demand. All calls use the current endpoint. After a failure,
+`fail_over(channel)` moves on to the next endpoint, unless another call has already done so. Calls in flight on the old
+connection continue; it is closed with the pool or by the server.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.errors import ConnectionLostError, WrongLoopError
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 
 class ChannelPool:
-    """See the module's contract. `len(pool)` is the number of endpoints."""
+    """The channels of one client. `len(pool)` is the number of endpoints."""
 
     def __init__(self, endpoints: Sequence[Endpoint], context: Any = None) -> None:
         """The pool belongs to the current event loop. context: an ssl.SSLContext for https endpoints."""
@@ -80,11 +81,11 @@ class ChannelPool:
             channel.close()
             return
         before = self._channels[index]
-        if before is not None:  # the server sent GOAWAY; calls in flight may still end there
+        if before is not None:  # the server sent GOAWAY; calls in flight may still complete there
             self._leaving = [leaving for leaving in (*self._leaving, before) if not leaving.is_closed]
         self._channels[index] = channel
 
-    def leave(self, channel: Channel) -> None:
+    def fail_over(self, channel: Channel) -> None:
         """Makes the next endpoint the current one, if this channel's is current."""
         if self._channels[self._current] is channel:
             self._advance(self._current)
@@ -94,9 +95,9 @@ class ChannelPool:
             self._current = (index + 1) % len(self._endpoints)
 
     async def close(self) -> None:
-        """Ends all connections; calls in flight fail. Safe to call twice."""
+        """Closes all connections; calls in flight fail. Idempotent."""
         self._closed = True
-        await end_tasks(self._connecting.values())
+        await cancel_tasks(self._connecting.values())
         for channel in (*self._channels, *self._leaving):
             if channel is not None:
                 channel.close()

@@ -1,4 +1,4 @@
-"""Bounded queue between the connection that receives watch events and the task that iterates over them.
+"""A bounded queue of watch events, with backpressure from the reading task to the connection.
 
 `put` always accepts a batch, and returns False once the limit is reached: then the producer must pause (the remote client cancels
 the watcher on its stream, the embedded one tells the watch hub) until `on_drained` is called. So an unread watcher uses at
@@ -18,7 +18,7 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 MAX_QUEUED_BYTES = 8 * 1024 * 1024
-"""Limit of the queued bytes of one watcher. What happens then: see the module."""
+"""The queued bytes of one watcher at which backpressure begins."""
 
 MAX_QUEUED_BATCHES = 4096
 """Limit of the queued batches: many small ones cost more than their bytes."""

@@ -1,9 +1,9 @@
-"""Client for any etcd v3 server: implements interface.Client over gRPC.
+"""The gRPC client for any etcd v3 server, with failover and retries (upstream: client/v3).
 
     async with await connect("http://127.0.0.1:2379,http://127.0.0.1:22379") as client:
         await client.put(b"k", b"v")
 
-All calls go to one endpoint, the current one; if it fails, the next one becomes current. Reads are then repeated, writes only if
+All calls go to one endpoint, the current one; if it fails, the next one becomes current. Reads are then retried, writes only if
 they certainly did not happen (retry.py, errors.py); for a write that may have happened an error is raised. Watches resume by
 themselves (watch.py). A client belongs to one event loop; in another one its calls raise WrongLoopError.
 """
@@ -28,7 +28,7 @@ _PATH = "/etcdserverpb.Maintenance/Snapshot"
 _AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
 
 DEFAULT_TIMEOUT_S = 7.0
-"""Limit of one call, retries included. etcd's own limit for a request: 5 s + 2 election timeouts."""
+"""The timeout of one call, including retries. It equals etcd's request timeout: 5 s + 2 election timeouts."""
 
 
 async def connect(
@@ -39,14 +39,26 @@ async def connect(
     password: str = "",
     tls: TlsConfig | None = None,
 ) -> RemoteClient:
-    """Returns a client of an etcd, once one of its endpoints accepts a connection.
+    """Connects to an etcd v3 cluster, and returns a client once an endpoint accepts the connection.
 
-    endpoints       "http://host:port", "https://host:port", "host:port" or "unix:///path"; a list, or separated by commas
-    timeout_s       for connecting, and for every call
-    user, password  for a cluster that has authentication enabled
-    tls             certificate files, for endpoints with https
+    Use it for any server: a real etcd, `kvcluster serve`, or the URL of a `Cluster`. The client fails over between the
+    endpoints.
 
-    Raises ConfigError for an invalid endpoint or file, ConnectionLostError if no endpoint accepts in time, AuthFailedError.
+    Args:
+        endpoints: A list or a comma-separated string of "http://host:port", "https://host:port", "host:port" or
+            "unix:///path".
+        timeout_s: The timeout in seconds for connecting, and for each call.
+        user: The user name, if the cluster has authentication enabled.
+        password: That user's password.
+        tls: The certificate files for https endpoints.
+
+    Returns:
+        The client. Close it, or use it as a context manager.
+
+    Raises:
+        ConfigError: An endpoint or a file is invalid.
+        ConnectionLostError: No endpoint accepted a connection in time.
+        AuthFailedError: The user name or password is wrong.
     """
     parsed = parse_endpoints(endpoints)
     context = None
@@ -79,7 +91,7 @@ class RemoteClient(UnaryCalls):
         self._password = password
         self._pool = pool
         self.timeout_s = timeout_s
-        """Limit of each call."""
+        """The timeout of each call, in seconds."""
         self._watches = WatchSession(pool, self._log_in if user else None)
 
     async def __aenter__(self) -> RemoteClient:
@@ -89,7 +101,7 @@ class RemoteClient(UnaryCalls):
         await self.close()
 
     async def close(self) -> None:
-        """Ends all watches and connections; calls in flight fail. Safe to call twice."""
+        """Closes all watches and connections; calls in flight fail. Idempotent."""
         await self._watches.close()
         await self._pool.close()
 
@@ -117,7 +129,7 @@ class RemoteClient(UnaryCalls):
             pass
 
     async def snapshot(self) -> AsyncIterator[bytes]:
-        """Yields the whole store as a file for `snapshot restore`, in pieces. Raises EtcdError, ConnectionLostError."""
+        """Streams a snapshot of the store, as a file for `snapshot restore`. Raises EtcdError, ConnectionLostError."""
         async for piece in receive_snapshot(await self._pool.acquire()):
             yield piece
 
@@ -134,7 +146,7 @@ class RemoteClient(UnaryCalls):
 
 
 class _Pieces:
-    """Queues the received pieces, and how the stream ended (a channel's StreamHandler)."""
+    """Queues the received pieces, and how the stream ended (a channel's StreamReceiver)."""
 
     def __init__(self) -> None:
         self.queue: asyncio.Queue[bytes | Exception | None] = asyncio.Queue()

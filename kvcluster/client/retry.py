@@ -1,13 +1,15 @@
-"""Decides whether a failed call is repeated, on which endpoint, and after what pause.
+"""The client's retry policy: failover to the next endpoint, with exponential backoff and jitter.
 
     call to the current endpoint
-      fails, safe to repeat (errors.py) --> next endpoint, after a pause if all have been tried --> call ...
-      fails otherwise                   --> raises that error
-      timeout_s is over                 --> raises the last error, or TimeoutError if there was none
+      fails, retryable (errors.py) --> next endpoint, after a backoff if all have been tried --> call ...
+      fails otherwise              --> raises that error
+      timeout_s expires            --> raises the last error, or TimeoutError if there was none
 
-The pause doubles from MIN_PAUSE_S to MAX_PAUSE_S, with 10 % jitter, so that clients that lost the same server do not all return
-at once (clientv3 pauses 25 ms after it has tried a quorum). Each endpoint gets a share of a read's time, because a frozen member
-accepts connections and never answers.
+The backoff doubles from MIN_BACKOFF_S to MAX_BACKOFF_S, with 10 % jitter against a thundering herd (clientv3 waits 25
+ms after it has tried a quorum). Each endpoint gets only a share of a read's timeout, because a frozen member accepts
+connections and never responds.
+
+Upstream: client/v3/retry_interceptor.go.
 """
 
 from __future__ import annotations
@@ -18,18 +20,18 @@ from random import SystemRandom
 from typing import TypeVar
 
 from kvcluster.client.channel import Channel
-from kvcluster.client.errors import is_safe_to_repeat
+from kvcluster.client.errors import is_retryable
 from kvcluster.client.pool import ChannelPool
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 T = TypeVar("T")
 
-MIN_PAUSE_S = 0.025
-MAX_PAUSE_S = 0.4
+MIN_BACKOFF_S = 0.025
+MAX_BACKOFF_S = 0.4
 
 
-class Pauses:
-    """The pauses of one call, or of one watch that is being resumed: one pause after each round of all endpoints."""
+class Backoff:
+    """The backoff state of one call or watch stream. It waits once after each round of all endpoints."""
 
     __slots__ = ("_round", "_failures")
 
@@ -42,18 +44,18 @@ class Pauses:
         self._failures += 1
         rounds, rest = divmod(self._failures, self._round)
         if not rest:
-            await asyncio.sleep(back_off_s(rounds, MIN_PAUSE_S, MAX_PAUSE_S) * SystemRandom().uniform(0.9, 1.1))
+            await asyncio.sleep(backoff_s(rounds, MIN_BACKOFF_S, MAX_BACKOFF_S) * SystemRandom().uniform(0.9, 1.1))
 
 
 async def call_with_retry(
     pool: ChannelPool, attempt: Callable[[Channel], Awaitable[T]], *, is_read: bool, timeout_s: float
 ) -> T:
-    """Runs `attempt` on a connected channel until it succeeds or must not be repeated.
+    """Runs `attempt` on a connected channel until it succeeds or must not be retried.
 
-    Raises the error of the last attempt, or TimeoutError if `timeout_s` ends before any attempt has failed.
+    Raises the error of the last attempt, or TimeoutError if `timeout_s` expires before any attempt has failed.
     """
     last: Exception | None = None
-    pauses = Pauses(len(pool))
+    backoff = Backoff(len(pool))
     share_s = timeout_s / min(len(pool), 3) if is_read and len(pool) > 1 else None
     try:
         async with asyncio.timeout(timeout_s):
@@ -64,14 +66,12 @@ async def call_with_retry(
                     async with asyncio.timeout(share_s):
                         return await attempt(channel)
                 except Exception as error:
-                    if not (isinstance(error, TimeoutError) and is_read) and not is_safe_to_repeat(
-                        error, is_read=is_read
-                    ):
+                    if not (isinstance(error, TimeoutError) and is_read) and not is_retryable(error, is_read=is_read):
                         raise
                     last = error
                     if channel is not None:
-                        pool.leave(channel)
-                await pauses.wait()
+                        pool.fail_over(channel)
+                await backoff.wait()
     except TimeoutError:
         if last is not None and not isinstance(last, TimeoutError):
             raise last from None

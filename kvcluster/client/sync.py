@@ -1,4 +1,4 @@
-"""Blocking client for programs without an event loop: runs RemoteClient in a thread.
+"""A blocking etcd client for code without an event loop: runs RemoteClient in a thread.
 
     from kvcluster.client.sync import connect
 
@@ -21,7 +21,14 @@ from typing import Any, ParamSpec, Self
 from kvcluster.client.interface import WatchBatch
 from kvcluster.client.remote import RemoteClient, RemoteWatcher
 from kvcluster.client.remote import connect as connect_async
-from kvcluster.process.loop_thread import Caller, Handle, LoopThread, blocking
+from kvcluster.process.loop_thread import Handle, LoopCaller, LoopThread, blocking
+
+__all__ = [
+    "SyncClient",
+    "SyncWatcher",
+    "connect",
+]
+
 
 P = ParamSpec("P")
 
@@ -63,8 +70,8 @@ class SyncWatcher(Handle):
     close = blocking(RemoteWatcher.close)
 
 
-class SyncClient(Caller):
-    """The methods of RemoteClient, which block. Created by `connect`."""
+class SyncClient(LoopCaller):
+    """A blocking facade with the methods of RemoteClient. Create it with `connect`."""
 
     def __init__(self, thread: LoopThread, client: RemoteClient) -> None:
         self._thread = thread
@@ -77,7 +84,7 @@ class SyncClient(Caller):
         self.close()
 
     def close(self) -> None:
-        """Ends watches and connections. Safe to call twice."""
+        """Closes all watches and connections. Idempotent."""
         if self._thread.is_running:
             self._thread.run(self._inner.close)
             self._thread.stop()

@@ -1,4 +1,4 @@
-"""Watches of the remote client: many watchers share one gRPC stream, and resume when it breaks.
+"""Multiplexes the client's watchers on one gRPC stream, and resumes them on failover (upstream: client/v3/watch.go).
 
     open --> WAITING --stream opens: create request--> CREATING --created--> LIVE --events--> queue --> reader
                ^  ^                                                              |
@@ -8,7 +8,7 @@
 
     any --close / rejected / compacted--> OVER
 
-As etcd promises, events come in order, complete, without repeats, and revisions are never split. This needs one number per
+As etcd promises, events come in order, complete, without duplicates, and revisions are never split. This needs one number per
 watcher: `next_revision`, the revision after the last event delivered (or after that of a progress notification or, for a watch
 from "now", of the server's confirmation). Every new create request starts from it, on any member; a member that is behind makes
 the watch wait. If that revision has been compacted, the watch ends with CompactedError.
@@ -17,8 +17,8 @@ A slow reader does not delay other watchers of the stream. When its queue is ful
 created again from `next_revision` when the reader has made room. The server then reads from its history; if that has been
 compacted meanwhile, the watch ends with CompactedError.
 
-A progress request (WatchProgressRequest) concerns the whole stream, and the server answers only if all its watchers have caught
-up. So it is repeated every PROGRESS_RETRY_S until answered, as in kube-apiserver. etcd before 3.5.8 may answer too early
+A progress request (WatchProgressRequest) concerns the whole stream, and the server responds only if all its watchers have caught
+up. So it is retried every PROGRESS_RETRY_S until it succeeds, as in kube-apiserver. etcd before 3.5.8 may respond too early
 (etcd#15220).
 """
 
@@ -43,7 +43,7 @@ from kvcluster.client.errors import (
 from kvcluster.client.interface import Event, WatchBatch, Watcher
 from kvcluster.client.pool import ChannelPool
 from kvcluster.client.queue import WatchQueue
-from kvcluster.client.retry import Pauses
+from kvcluster.client.retry import Backoff
 from kvcluster.errors import (
     ConnectionLostError,
     KvClusterError,
@@ -163,7 +163,7 @@ class _Stream:
     def close(self) -> None:
         self._stream.cancel()
 
-    # ---- the channel's StreamHandler ----
+    # ---- the channel's StreamReceiver ----
 
     def on_message(self, payload: bytes) -> None:
         response = pb.WatchResponse.FromString(payload)
@@ -197,10 +197,10 @@ class _Stream:
             self.live[response.watch_id] = watcher
             watcher.watch_id = response.watch_id
             watcher.on_created(response.header.revision)
-            self._session.reset_pauses()
+            self._session.reset_backoff()
 
     def _on_canceled(self, response: pb.WatchResponse) -> None:
-        """The watch was compacted, or the server cancelled it. Answers to our own cancel requests match no watcher."""
+        """The watch was compacted, or the server cancelled it. Responses to our own cancel requests match no watcher."""
         watcher = self.live.pop(response.watch_id, None)
         if watcher is None:
             return
@@ -245,7 +245,7 @@ class WatchSession:
         self._watchers: dict[RemoteWatcher, None] = {}
         self._stream: _Stream | None = None
         self._task: asyncio.Task[None] | None = None
-        self._pauses = Pauses(len(pool))
+        self._backoff = Backoff(len(pool))
         self._progress_timer: asyncio.TimerHandle | None = None
         self._last_error: Exception | None = None
 
@@ -289,12 +289,12 @@ class WatchSession:
         self._watchers.pop(watcher, None)
         watcher.fail(error)
 
-    def reset_pauses(self) -> None:
-        """A watch was confirmed: the pauses between attempts start again from the shortest."""
-        self._pauses = Pauses(len(self._pool))
+    def reset_backoff(self) -> None:
+        """Resets the backoff, because a watch was confirmed."""
+        self._backoff = Backoff(len(self._pool))
 
     def ask_progress(self) -> None:
-        """Sends a progress request, and repeats it until no watcher waits for an answer."""
+        """Sends a progress request, and retries until no watcher waits for a progress notification."""
         if self._progress_timer is not None:
             self._progress_timer.cancel()
             self._progress_timer = None
@@ -322,8 +322,8 @@ class WatchSession:
                 log.info("watch stream to %s ended: %s", self._pool.endpoint, error)
                 self._last_error = error
                 if channel is not None:
-                    self._pool.leave(channel)
-                await self._pauses.wait()
+                    self._pool.fail_over(channel)
+                await self._backoff.wait()
             else:
                 assert error is not None
                 self._fail_all(error)
@@ -347,7 +347,7 @@ class WatchSession:
             self.fail(watcher, error)
 
     async def close(self) -> None:
-        """Ends all watches, as Watcher.close does."""
+        """Closes all watchers."""
         if self._progress_timer is not None:
             self._progress_timer.cancel()
             self._progress_timer = None

@@ -1,15 +1,14 @@
-"""Clusters of several members.
+"""Multi-member etcd clusters for tests and local development.
 
-Cluster: in a thread of this process. AsyncCluster: in the caller's event loop. ProcessCluster: as processes of this machine.
-
-Clusters are imported on first use: what ends a cluster of processes needs none of them.
+`Cluster` runs in a background thread, `AsyncCluster` in the caller's event loop, and `ProcessCluster` as local
+processes. They are imported lazily, because stopping a cluster of processes needs none of them.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvcluster.cluster.signals import end_cluster
+from kvcluster.cluster.signals import terminate_cluster
 from kvcluster.cluster.state import (
     ClusterError,
     MemberProcess,
@@ -28,12 +27,4 @@ if TYPE_CHECKING:
     from kvcluster.cluster.sync import Cluster
     from kvcluster.raft import Snapshot
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        compactor=["Compactor", "build_compactor", "run_compactor"],
-        aio=["AsyncCluster"],
-        processes=["BASE_PORT", "OWN_FLAGS", "ProcessCluster"],
-        snapshots=["Snapshot"],
-        status=["MemberStatus", "client_status", "cluster_status", "describe_alarms", "describe_disks"],
-        sync=["Cluster"],
-    )
+    __getattr__ = lazy_getattr(__name__)

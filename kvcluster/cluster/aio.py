@@ -1,9 +1,9 @@
-"""Runs several members in the caller's event loop, with a network that can be partitioned.
+"""AsyncCluster: an in-process etcd cluster in the caller's event loop, with fault injection.
 
     async with AsyncCluster(members=3) as cluster:
         client = cluster.client()                # uses the leader; client(member=1) uses one member
         url = await cluster.listen()             # a gRPC port of member 0, for etcdctl and others
-        await cluster.faults.lose_leader()       # faults.py: crashes, broken links, a full database
+        await cluster.faults.lose_leader()       # faults.py: crashes, partitions, a full quota
         await cluster.snapshots.reset()          # snapshots.py: back to an earlier state
 
 Members are numbered from 0. They exchange messages in memory, without encoding; everything else is the code of a server.
@@ -31,8 +31,8 @@ from pathlib import Path
 from random import Random
 
 from kvcluster import pb
-from kvcluster.cluster.faults import Faults
-from kvcluster.cluster.local_members import LocalMember, LocalMembers, Named
+from kvcluster.cluster.faults import ClusterFaults
+from kvcluster.cluster.local_members import LocalMember, LocalMembers, MemberRef
 from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.snapshots import Snapshots
 from kvcluster.cluster.status import MemberStatus, ask_status, with_lags
@@ -41,7 +41,7 @@ from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.links import Links
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
-from kvcluster.process.gc_tuning import MOST_YOUNG_IN_PROGRAMS, Collector
+from kvcluster.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
 from kvcluster.timing.virtual_clock import Time, find_clock
@@ -52,11 +52,16 @@ LEADERLESS_ELECTIONS = 3
 
 
 class AsyncCluster:
-    """Several members in the caller's event loop; `async with` starts and stops them. It belongs to this event loop.
+    """An in-process etcd cluster in the caller's event loop. `async with` starts and stops it.
 
-    Arguments of several methods:
+    Use it in asyncio tests that want clients without sockets. It works only in the event loop that started it;
+    `Cluster` works from any thread. Methods take a member as its number (from 0) or its name, such as "m0".
 
-    member   a number from 0, or a name such as "m0"
+    Example:
+
+        async with AsyncCluster(members=3) as cluster:
+            await cluster.client().put(b"k", b"v")
+            await cluster.faults.lose_leader()
     """
 
     def __init__(
@@ -73,29 +78,33 @@ class AsyncCluster:
         snapshot_entries: int = 10_000,
         tune_gc: bool = False,
     ) -> None:
-        """All arguments are optional.
+        """Configures the cluster without starting it.
 
-        members            how many, 1 to 9
-        time               "real"; "manual": leases expire only by `advance` and `expire`. AsyncCluster only takes "real", or
-                           the VirtualClock of its event loop
-        seed               for ids and elections; None: random
-        port               of the first member, for etcd clients; 0: any free port. The others get free ports. None: AsyncCluster
-                           opens no ports until `listen`, and Cluster opens free ones
-        tick_ms            milliseconds between two ticks of a member. The defaults elect a leader within half a second, also on a
-                           slow machine, because all members slow down together
-        election_ticks     ticks without a leader, after which a member wants to become one
-        request_timeout_s  of a write without a quorum
-        watch_progress_notify_interval_s  time between two progress notifications of a watch
-        snapshot_entries   number of entries after which the log is shortened
-        tune_gc            for large stores: tunes the garbage collector of the whole process until the cluster stops. Long-lived
-                           objects are frozen (gc.freeze), also the caller's, whose reference cycles are not freed meanwhile
+        Args:
+            members: The number of members, from 1 to 9.
+            time: "real", or "manual" so that leases expire only through `advance` and `expire`. AsyncCluster accepts
+                only "real" or the VirtualClock of its event loop.
+            seed: The seed for member IDs and elections. None means random.
+            port: The client port of the first member; 0 means any free port. The others get free ports. With None,
+                AsyncCluster opens no ports until `listen`, and Cluster opens free ones.
+            tick_ms: The Raft tick interval in milliseconds. The defaults elect a leader within half a second, even on a
+                slow host, because all members slow down together.
+            election_ticks: The election timeout in ticks.
+            request_timeout_s: Seconds after which a write without a quorum times out.
+            watch_progress_notify_interval_s: Seconds between the progress notifications of a watch.
+            snapshot_entries: The number of entries after which the Raft log is compacted.
+            tune_gc: Tune the garbage collector of the whole process until the cluster stops, for large stores.
+                Long-lived objects, including the caller's, are frozen (gc.freeze), so their reference cycles are not
+                freed meanwhile.
 
-        Raises ConfigError and ValueError.
+        Raises:
+            ConfigError: A setting is out of range.
+            ValueError: `time` is invalid.
         """
         if not 1 <= members <= MAX_MEMBERS:
             raise ConfigError(f"members must be from 1 to {MAX_MEMBERS}, not {members}")
-        dice = Random(seed)
-        token = f"{dice.getrandbits(64):x}"
+        rng = Random(seed)
+        token = f"{rng.getrandbits(64):x}"
         names = [f"m{number}" for number in range(members)]
         urls = [(_peer_url(name),) for name in names]
         ids = [member_id(url, token) for url in urls]
@@ -104,7 +113,7 @@ class AsyncCluster:
         self._port = port
         self._timeout_s = request_timeout_s + 2 * election_ticks * tick_ms / 1000
         self._progress_interval_s = watch_progress_notify_interval_s
-        self._members = LocalMembers(dice, clock, watch_progress_notify_interval_s, self._tick)
+        self._members = LocalMembers(rng, clock, watch_progress_notify_interval_s, self._tick)
         for id in ids:
             try:
                 config = MemberConfig(
@@ -121,7 +130,7 @@ class AsyncCluster:
         self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
         self._ticked: asyncio.Future[None] | None = None
         self._was_started = False
-        self._collector = Collector(most_young=MOST_YOUNG_IN_PROGRAMS) if tune_gc else None
+        self._collector = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
         self.faults = LocalFaults(self, self._members)
         self.snapshots = Snapshots(self, self._members, self._clients, self._collector)
 
@@ -132,12 +141,14 @@ class AsyncCluster:
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
-    # -- life -------------------------------------------------------------------------------------------------------
+    # -- lifecycle--------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Starts all members. Returns when they have a leader and know each other's names.
+        """Starts all members, and returns once they have a leader and know each other's names.
 
-        Raises TimeoutError; RuntimeError if it was started before: stopped members are gone, so create another Cluster.
+        Raises:
+            TimeoutError: The cluster did not become ready.
+            RuntimeError: It was started before. A cluster can be started only once.
         """
         if self._was_started:
             raise RuntimeError("a cluster can be started only once; create another one")
@@ -160,7 +171,7 @@ class AsyncCluster:
             raise
 
     async def stop(self) -> None:
-        """Stops all members for good; calls in flight and watches end with StoppedError. Safe to call twice."""
+        """Stops all members permanently. Calls in flight and watches fail with StoppedError. Idempotent."""
         self._members.check_loop()
         self._members.is_over = True
         for member in self._members.all:
@@ -172,9 +183,15 @@ class AsyncCluster:
         if self._collector is not None:
             self._collector.stop()
 
-    async def stop_member(self, member: Named) -> None:
-        """Stops one member and keeps its storage; its pending calls get "server stopped". Raises ValueError if it is not
-        running."""
+    async def stop_member(self, member: MemberRef) -> None:
+        """Stops one member and keeps its storage. Its pending calls fail with "server stopped".
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is not running.
+        """
         self._members.check_loop()
         found = self._members[member]
         found.running.member.log.snapshot_now()
@@ -187,11 +204,15 @@ class AsyncCluster:
             client.move_watches(stopped)
         self._wake_waiters()
 
-    async def start_member(self, member: Named) -> None:
-        """Starts a stopped member again, with its storage and ports. Raises ValueError if it is running or the cluster was
-        stopped.
+    async def start_member(self, member: MemberRef) -> None:
+        """Starts a stopped member with its previous storage and ports.
 
-        Raises ConfigError if another program has taken its port.
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is running, or the cluster was stopped.
+            ConfigError: Another process has taken its port.
         """
         self._members.check_loop()
         found = self._members[member]
@@ -202,8 +223,12 @@ class AsyncCluster:
         for client in list(self._clients):
             client.resume_watches()
 
-    async def restart_member(self, member: Named) -> None:
-        """`stop_member`, if it runs, and `start_member`."""
+    async def restart_member(self, member: MemberRef) -> None:
+        """Stops a member if it is running, and starts it again.
+
+        Args:
+            member: The member's number or name.
+        """
         if self.is_running(member):
             await self.stop_member(member)
         await self.start_member(member)
@@ -224,33 +249,48 @@ class AsyncCluster:
     # -- state ------------------------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
-        """How many members there are, running or not."""
+        """Returns the number of members, running or not."""
         return len(self._members)
 
     @property
     def urls(self) -> list[str]:
-        """For each member, by number: the first URL that `listen` has opened, or ""."""
+        """The first client URL of each member, by number. It is empty until `listen` has opened one."""
         return [member.ports.opened[0][0] if member.ports.opened else "" for member in self._members.all]
 
-    def is_running(self, member: Named) -> bool:
-        """Whether the member was not stopped."""
+    def is_running(self, member: MemberRef) -> bool:
+        """Returns whether a member is running, paused or not.
+
+        Args:
+            member: The member's number or name.
+        """
         return self._members[member].driver is not None
 
-    def is_paused(self, member: Named) -> bool:
-        """Whether the member runs, and is frozen by `faults.pause`."""
+    def is_paused(self, member: MemberRef) -> bool:
+        """Returns whether a member is frozen by `faults.pause`.
+
+        Args:
+            member: The member's number or name.
+        """
         driver = self._members[member].driver
         return driver is not None and driver.is_paused
 
-    def member(self, member: Named) -> Member:
-        """The Member object, for inspection. Raises ValueError if it is not running."""
+    def member(self, member: MemberRef) -> Member:
+        """Returns the Member object, for inspection.
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is not running.
+        """
         return self._members[member].running.member
 
     async def status(self) -> list[MemberStatus]:
-        """The status of each member, as `kvcluster status` shows it."""
+        """Returns the status of each member, as `kvcluster status` shows it."""
         responses = []
         for member in self._members:
             driver = member.driver
-            state = "ended" if driver is None else "paused" if driver.is_paused else ""
+            state = "exited" if driver is None else "paused" if driver.is_paused else ""
             url = member.ports.opened[0][0] if member.ports.opened else ""
             row = MemberStatus(member.name, os.getpid(), url, driver is not None, state)
             responses.append(
@@ -259,7 +299,7 @@ class AsyncCluster:
         return with_lags(responses)
 
     def leader(self) -> int | None:
-        """The number of the leader with the newest term, or None. A paused leader does not count."""
+        """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
         leading = [
             (member.driver.member.term, number)
             for number, member in enumerate(self._members.all)
@@ -268,9 +308,16 @@ class AsyncCluster:
         return max(leading)[1] if leading else None
 
     async def wait_leader(self, *, other_than: int | None = None) -> int:
-        """Waits until a quorum follows a leader, and returns its number. Limit the time with asyncio.timeout.
+        """Waits until a quorum follows a leader. Use asyncio.timeout to limit the wait.
 
-        other_than: a former leader that does not count. Raises StoppedError if no member is running.
+        Args:
+            other_than: The number of a former leader to ignore.
+
+        Returns:
+            The leader's number.
+
+        Raises:
+            StoppedError: No member is running.
         """
         self._members.check_loop()
         number = self._find_followed_leader()
@@ -279,7 +326,7 @@ class AsyncCluster:
                 self._ticked = asyncio.get_running_loop().create_future()
             await asyncio.shield(self._ticked)
             number = self._find_followed_leader()
-        self._leading = self._members[number]  # an old leader that is cut off may not know yet that it is none
+        self._leading = self._members[number]  # a partitioned old leader may not know yet that it was deposed
         return number
 
     def _find_followed_leader(self) -> int | None:
@@ -299,11 +346,13 @@ class AsyncCluster:
 
     # -- clients ----------------------------------------------------------------------------------------------------
 
-    def client(self, member: Named | None = None) -> EmbeddedClient:
-        """A client without sockets: of one member or, by default, of the current leader.
+    def client(self, member: MemberRef | None = None) -> EmbeddedClient:
+        """Returns an embedded client, which needs no sockets.
 
-        Without `member` the client works while any member runs. With it, calls raise StoppedError while that member is stopped,
-        and watches wait for its restart.
+        Args:
+            member: The number or name of a member to pin the client to. While that member is stopped, calls raise
+                StoppedError and watches wait. By default the client follows the leader, and works while any member
+                runs.
         """
         find = self._find_leading if member is None else partial(_find_running, self._members[member])
         client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
@@ -325,17 +374,28 @@ class AsyncCluster:
 
     async def listen(
         self,
-        member: Named = 0,
+        member: MemberRef = 0,
         port: int = 0,
         *,
         host: str = "127.0.0.1",
         path: str | Path = "",
         tls: TlsFiles = TlsFiles(),
     ) -> str:
-        """Opens a port for clients of a member, for gRPC and HTTP/1.1. Returns the URL.
+        """Opens a client port on a member, for gRPC and HTTP/1.1.
 
-        port: 0: any free one. host: the address. path: opens a unix socket instead, which only this user can connect to. tls:
-        certificates, to serve HTTPS. Raises ConfigError if the port or path is taken, ValueError if the member is not running.
+        Args:
+            member: The member's number or name.
+            port: The TCP port. 0 means any free port.
+            host: The address to bind.
+            path: The path of a Unix socket to open instead. Only this user can connect to it.
+            tls: The certificates, to serve HTTPS.
+
+        Returns:
+            The client URL.
+
+        Raises:
+            ConfigError: The port or path is in use.
+            ValueError: The member is not running.
         """
         self._members.check_loop()
         found = self._members[member]
@@ -365,10 +425,20 @@ class AsyncCluster:
     # -- members ----------------------------------------------------------------------------------------------------
 
     async def add_member(self, *, learner: bool = False) -> int:
-        """Starts one more member, and returns its number. It joins without a vote; unless `learner`, it gets one as soon as it
-        has received the data. If the others listen for clients, so does the new one, on a free port.
+        """Adds a member as a learner, and promotes it once it has caught up.
 
-        Raises TooManyLearnersError, UnhealthyClusterError, TimeoutError.
+        If the other members listen for clients, the new one does too, on a free port.
+
+        Args:
+            learner: Leave the member a learner.
+
+        Returns:
+            The new member's number.
+
+        Raises:
+            TooManyLearnersError: The cluster has reached its limit of learners.
+            UnhealthyClusterError: The cluster is not healthy enough for the change.
+            TimeoutError: The member did not join in time.
         """
         first = self._members[await self.wait_leader()]
         number = len(self._members.all)
@@ -379,22 +449,34 @@ class AsyncCluster:
         config = replace(first.config, id=id, members=records, joins_cluster_id=leading.cluster_id)
         driver = self._members.start(self._members.add(config, MemoryStorage()))
         async with asyncio.timeout(READY_S):
-            await driver.until(lambda: id in driver.member.membership.seats)
+            await driver.until(lambda: id in driver.member.membership.members)
         if first.ports.opened:
             await self.listen(number, tls=first.ports.opened[0][1])
         if not learner:
             await self.promote(number)
         return number
 
-    async def promote(self, member: Named) -> None:
-        """Gives a learner a vote, as soon as it has received the data. Raises TimeoutError."""
+    async def promote(self, member: MemberRef) -> None:
+        """Promotes a learner to a voter once it has caught up.
+
+        Args:
+            member: The learner's number or name.
+
+        Raises:
+            TimeoutError: It did not catch up in time.
+        """
         async with asyncio.timeout(READY_S):
             await promote(self.client(), self._members[member].config.id)
 
-    async def remove_member(self, member: Named) -> None:
-        """Removes a member for good, and stops it. A leader first hands the leadership over.
+    async def remove_member(self, member: MemberRef) -> None:
+        """Removes a member from the cluster and stops it. A leader first transfers leadership.
 
-        Raises ValueError for the only member, NotEnoughStartedMembersError.
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: It is the only member.
+            NotEnoughStartedMembersError: The removal would cost the quorum.
         """
         found = self._members[member]
         if len(self) == 1:
@@ -407,10 +489,19 @@ class AsyncCluster:
             await self._stop(found)
         found.ports.release()
 
-    async def move_leader(self, member: Named | None = None) -> int:
-        """Transfers the leadership to a member, by default to any other one. Returns its number.
+    async def move_leader(self, member: MemberRef | None = None) -> int:
+        """Transfers leadership.
 
-        Raises ValueError if no other member can lead, BadLeaderTransfereeError, RequestTimeoutError.
+        Args:
+            member: The new leader's number or name. By default, any other voter.
+
+        Returns:
+            The new leader's number.
+
+        Raises:
+            ValueError: No other member can lead.
+            BadLeaderTransfereeError: That member cannot lead.
+            RequestTimeoutError: The transfer timed out.
         """
         before = self._members[await self.wait_leader()]
         if member is None:
@@ -421,29 +512,41 @@ class AsyncCluster:
         return self._members.number(member)
 
 
-class LocalFaults(Faults[int]):
+class LocalFaults(ClusterFaults[int]):
     _cluster: AsyncCluster
 
     def __init__(self, cluster: AsyncCluster, members: LocalMembers) -> None:
         super().__init__(cluster)
         self._members = members
 
-    async def kill(self, member: Named) -> None:
-        """The same as `stop_member`, which does not hand over the leadership either."""
+    async def kill(self, member: MemberRef) -> None:
+        """Crashes a member, without a leadership transfer. It is the same as `stop_member`.
+
+        Args:
+            member: The member's number or name.
+        """
         await self._cluster.stop_member(member)
 
-    async def pause(self, member: Named) -> None:
-        """Freezes a member: its connections stay open, but it does not respond until `resume`."""
+    async def pause(self, member: MemberRef) -> None:
+        """Freezes a member. Its connections stay open, but it does not respond until `resume`.
+
+        Args:
+            member: The member's number or name.
+        """
         self._members[member].running.pause()
 
-    async def resume(self, member: Named) -> None:
-        """Lets a paused member continue. It gets the messages that have waited."""
+    async def resume(self, member: MemberRef) -> None:
+        """Resumes a paused member, which then receives the queued messages.
+
+        Args:
+            member: The member's number or name.
+        """
         self._members[member].running.resume()
 
     def _names(self) -> list[str]:
         return [member.name for member in self._members]
 
-    def _name(self, member: Named) -> str:
+    def _name(self, member: MemberRef) -> str:
         return self._members[member].name
 
     @asynccontextmanager

@@ -1,4 +1,4 @@
-"""The processes that a ProcessCluster has started itself."""
+"""Spawns and reaps the child processes of a ProcessCluster."""
 
 from __future__ import annotations
 
@@ -13,38 +13,40 @@ from kvcluster.process.child import child_command
 
 
 class Children:
-    """end_with_parent: they end with this program, even if it is killed. Otherwise they keep running when it ends."""
+    """The child processes. With `exit_with_parent` they exit with this process, even if it is killed; otherwise they
+    outlive it.
+    """
 
     def __init__(self) -> None:
-        self.end_with_parent = False
+        self.exit_with_parent = False
         self._by_name: dict[str, subprocess.Popen[bytes]] = {}
 
     def run(self, process: MemberProcess, *arguments: str) -> MemberProcess:
         """Starts `python -m ARGUMENTS`, with output to the log of `process`. Returns it with its pid.
 
-        The last process of that name must have ended, and is forgotten.
+        The last process of that name must have exited, and is reaped.
         """
-        if self.end_with_parent:
+        if self.exit_with_parent:
             command, stdin = child_command(*arguments), subprocess.PIPE
         else:
             command, stdin = [sys.executable, "-m", *arguments], subprocess.DEVNULL
         with Path(process.log).open("ab") as out:
             child = subprocess.Popen(command, stdin=stdin, stdout=out, stderr=out, start_new_session=True)
         threading.Thread(target=child.wait, daemon=True).start()  # until then it looks alive on systems without /proc
-        self._forget(process.name)
+        self._reap(process.name)
         self._by_name[process.name] = child
         return process._replace(pid=child.pid, started=start_of(child.pid))
 
-    async def wait_ended(self, name: str) -> int:
-        """Waits until a child has ended. Returns its exit code, or minus the signal."""
+    async def wait_exited(self, name: str) -> int:
+        """Waits until a child has exited. Returns its exit code, or the negative signal number."""
         return await asyncio.to_thread(self._by_name[name].wait)
 
-    def forget_ended(self) -> None:
-        """Waits until all have ended."""
+    def reap_all(self) -> None:
+        """Waits until all children have exited."""
         for name in list(self._by_name):
-            self._forget(name)
+            self._reap(name)
 
-    def _forget(self, name: str) -> None:
+    def _reap(self, name: str) -> None:
         child = self._by_name.pop(name, None)
         if child is not None:
             child.wait()

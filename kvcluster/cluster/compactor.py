@@ -1,4 +1,4 @@
-"""Automatic compaction (--auto-compaction-mode and --auto-compaction-retention), run by a client of one member.
+"""Auto-compaction: --auto-compaction-mode and --auto-compaction-retention (upstream: api/v3compactor).
 
     revision   keeps the last `retention` revisions; checked every INTERVAL_S
     periodic   keeps the revisions of the last retention period; checked every tenth of the period, at least every 6 minutes

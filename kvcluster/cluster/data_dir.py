@@ -1,9 +1,9 @@
-"""The data directory of a cluster: a directory for each member, and members.json, which says where the members listen.
+"""The layout of a cluster's data directory: a subdirectory per member, and members.json with their URLs.
 
     data/members.json   data/m0/   data/m1/   data/m2/
 
-`kvcluster snapshot restore` and `kvcluster serve` create directories of members without members.json, even in the data directory itself.
-These are found, too.
+`kvcluster snapshot restore` and `kvcluster serve` create member directories without members.json, possibly the data
+directory itself. These are detected too.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ from kvcluster.process.private_dir import open_private_file
 MEMBERS = "members.json"
 
 
-class Seat(NamedTuple):
-    """What a member keeps when it is started again or replaced.
+class MemberSpec(NamedTuple):
+    """The name and addresses that a member keeps across restarts and replacement.
 
-    peer_url: the one that it advertises. has_data: whether its directory had data. If it is empty now, the member has forgotten its
-    vote and its log.
+    Attributes:
+        peer_url: The advertised peer URL.
+        has_data: Whether its directory had data. If that is empty now, the member has lost its vote and its log.
     """
 
     name: str
@@ -37,8 +38,7 @@ class Seat(NamedTuple):
 
 @contextmanager
 def hold(data_dir: Path) -> Iterator[None]:
-    """Prevents other programs from starting a cluster with this directory meanwhile; creates it if there is none. Raises
-    ClusterError."""
+    """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError."""
     data_dir.mkdir(parents=True, exist_ok=True)
     with ExitStack() as held:
         try:
@@ -48,21 +48,21 @@ def hold(data_dir: Path) -> Iterator[None]:
         yield
 
 
-def read_seats(data_dir: Path) -> list[Seat]:
-    """The members in members.json; empty if there is none. Raises ClusterError for a damaged file."""
+def read_member_specs(data_dir: Path) -> list[MemberSpec]:
+    """The members in members.json; empty if there is none. Raises ClusterError for a corrupt file."""
     file = data_dir / MEMBERS
     try:
-        return [Seat(**row) for row in json.loads(file.read_text())]
+        return [MemberSpec(**row) for row in json.loads(file.read_text())]
     except FileNotFoundError:
         return []
     except (OSError, ValueError, TypeError) as cause:
         raise ClusterError(f"{file} cannot be read: {cause}") from cause
 
 
-def write_seats(data_dir: Path, seats: Sequence[Seat]) -> None:
+def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
     """The file is durable when this returns: without it, a cluster with data could not be started again."""
     with open_private_file(data_dir / MEMBERS) as file:
-        file.write(json.dumps([seat._asdict() for seat in seats]).encode() + b"\n")
+        file.write(json.dumps([spec._asdict() for spec in specs]).encode() + b"\n")
         file.flush()
         os.fsync(file.fileno())
 

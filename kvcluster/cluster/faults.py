@@ -1,10 +1,10 @@
-"""The faults that every kind of cluster can have: members that crash or freeze, broken links, a full database.
+"""Fault injection for every kind of cluster: crashes, pauses, partitions, latency, packet loss and a full quota.
 
-    await cluster.faults.partition("m0", "m1,m2")       # m0 is alone
+    await cluster.faults.partition("m0", "m1,m2")       # m0 is isolated
     await cluster.faults.lose_leader()
     await cluster.faults.heal()
 
-An AsyncCluster accepts numbers, too: partition([0], [1, 2]). `Cluster` has the same methods itself, as blocking calls.
+An AsyncCluster also accepts member numbers: partition([0], [1, 2]). `Cluster` has the same methods as blocking calls.
 """
 
 from __future__ import annotations
@@ -21,40 +21,43 @@ Id = TypeVar("Id", bound=int | str)
 """How a cluster identifies its members in results. As arguments, all clusters accept names."""
 
 
-class Electing(Protocol[Id]):
-    """A cluster, as far as its faults need it."""
+class HasLeader(Protocol[Id]):
+    """The part of a cluster's interface that fault injection needs."""
 
     async def wait_leader(self, *, other_than: Id | None = None) -> Id: ...
 
 
-class Faults(ABC, Generic[Id]):
-    """The faults of one cluster. Each lasts until the method that ends it, or until the cluster is stopped or restored.
+class ClusterFaults(ABC, Generic[Id]):
+    """Injects faults into one cluster. Each lasts until it is reverted, or until the cluster is stopped or restored.
 
-    All methods for a member raise ValueError or ClusterError if there is none of that name, or if it is not running.
+    Methods that take a member raise ValueError or ClusterError if it does not exist or is not running.
     """
 
-    def __init__(self, cluster: Electing[Id]) -> None:
-        self._cluster: Electing[Id] = cluster
+    def __init__(self, cluster: HasLeader[Id]) -> None:
+        self._cluster: HasLeader[Id] = cluster
 
     # -- members ------------------------------------------------------------------------------------------------------
 
     @abstractmethod
     async def kill(self, member: Id | str) -> None:
-        """Ends a member as a crash does: it does not hand over the leadership."""
+        """Crashes a member, without a leadership transfer."""
 
     @abstractmethod
     async def pause(self, member: Id | str) -> None:
-        """Freezes a member, as SIGSTOP does: it keeps its connections, answers nobody, and gets its messages when it is
-        resumed."""
+        """Freezes a member, as SIGSTOP does. It keeps its connections, and receives its messages once it is resumed."""
 
     @abstractmethod
     async def resume(self, member: Id | str) -> None:
-        """Continues a paused member."""
+        """Resumes a paused member."""
 
     async def lose_leader(self) -> Id:
-        """Cuts the leader off until the others have elected a new one. Returns the new leader.
+        """Forces a failover: isolates the leader until the others have elected a new one.
 
-        Raises ValueError with fewer than three members: the others would have no quorum.
+        Returns:
+            The new leader.
+
+        Raises:
+            ValueError: The cluster has fewer than three members, so the others would have no quorum.
         """
         if len(self._names()) < 3:
             raise ValueError("a cluster needs three members to elect another leader")
@@ -68,9 +71,14 @@ class Faults(ABC, Generic[Id]):
     # -- the links between members ------------------------------------------------------------------------------------
 
     async def partition(self, *groups: Id | str | Sequence[Id | str]) -> None:
-        """Cuts all links between members of different groups: partition([0], [1, 2]) or partition("m0", "m1,m2").
+        """Partitions the network between groups of members, until `heal`.
 
-        Members that are not named form one more group. `heal` ends it. Raises ValueError for a member in two groups.
+        Args:
+            *groups: The groups, as in partition([0], [1, 2]) or partition("m0", "m1,m2"). Unlisted members form one
+                more group.
+
+        Raises:
+            ValueError: A member is in two groups.
         """
         split = [
             group.split(",") if isinstance(group, str) else group if isinstance(group, Sequence) else [group]
@@ -81,14 +89,19 @@ class Faults(ABC, Generic[Id]):
             links.groups = sides
 
     async def heal(self) -> None:
-        """Restores all links: ends partition, delay and drop."""
+        """Heals the network: reverts `partition`, `delay` and `drop`."""
         async with self._changed_links() as links:
             links.heal()
 
     async def delay(self, member: Id | str, delay_s: float) -> None:
-        """Lets all messages between a member and the others arrive delay_s later. 0 ends it.
+        """Adds latency to all messages between a member and its peers.
 
-        Raises ValueError for a negative delay.
+        Args:
+            member: The member.
+            delay_s: The added latency in seconds. 0 removes it.
+
+        Raises:
+            ValueError: The delay is negative.
         """
         if delay_s < 0:
             raise ValueError(f"messages cannot arrive {-delay_s:g} s earlier")
@@ -97,7 +110,15 @@ class Faults(ABC, Generic[Id]):
             links.delays_s[name] = delay_s
 
     async def drop(self, member: Id | str, share: float) -> None:
-        """Loses this share, 0 to 1, of the messages between a member and the others, at random. 0 ends it. Raises ValueError."""
+        """Drops random messages between a member and its peers.
+
+        Args:
+            member: The member.
+            share: The fraction to drop, from 0 to 1. 0 stops the loss.
+
+        Raises:
+            ValueError: The fraction is out of range.
+        """
         if not 0 <= share <= 1:
             raise ValueError(f"the share of lost messages must be from 0 to 1, not {share:g}")
         name = self._name(member)
@@ -107,24 +128,35 @@ class Faults(ABC, Generic[Id]):
     # -- the store ----------------------------------------------------------------------------------------------------
 
     async def fill_quota(self) -> None:
-        """Raises the alarm NOSPACE on the leader, as a full database does: writes are rejected until `free_quota`."""
+        """Raises the NOSPACE alarm on the leader, as an exceeded quota does. Writes are rejected until `free_quota`."""
         async with self._client() as client:
             await client.arm(Alarm((await client.status()).leader, "NOSPACE"))
 
     async def free_quota(self) -> None:
-        """Ends what `fill_quota` began."""
+        """Disarms all NOSPACE alarms, which reverts `fill_quota`."""
         async with self._client() as client:
             for alarm in await client.alarms():
                 if alarm.name == "NOSPACE":
                     await client.disarm(alarm)
 
     async def compact(self, revision: int = 0) -> None:
-        """Deletes the history before this revision; 0: before the newest. Watches from before it fail with CompactedError."""
+        """Compacts the history. Watches that need older revisions fail with CompactedError.
+
+        Args:
+            revision: The oldest revision to keep. 0 means the latest.
+        """
         async with self._client() as client:
             await client.compact(revision or (await client.get(b"\0")).revision)
 
     async def expire(self, lease: int) -> None:
-        """Ends a lease, as if its owner had stopped renewing it. Its keys are deleted. Raises LeaseNotFoundError."""
+        """Expires a lease now, as if its owner had stopped renewing it. Its keys are deleted.
+
+        Args:
+            lease: The lease ID.
+
+        Raises:
+            LeaseNotFoundError: The lease does not exist.
+        """
         async with self._client() as client:
             await client.revoke(lease)
 
@@ -140,8 +172,8 @@ class Faults(ABC, Generic[Id]):
 
     @abstractmethod
     def _changed_links(self) -> AbstractAsyncContextManager[Links]:
-        """Lets the caller change the links; at the end of the block the changes have an effect."""
+        """Yields the links for editing, and applies the changes when the block exits."""
 
     @abstractmethod
     def _client(self) -> AbstractAsyncContextManager[UnaryCalls]:
-        """A client of the members that can answer."""
+        """Returns a client of the responsive members."""

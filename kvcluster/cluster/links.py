@@ -1,4 +1,4 @@
-"""Changes the links between members that run as processes, through the proxy between them (kvcluster/peer/proxy.py).
+"""Injects network faults between member processes, through the peer proxy (kvcluster/peer/proxy.py).
 
 links.wanted.json ──SIGHUP──▶ the proxy applies it, and renames it ──▶ links.json
 """
@@ -16,7 +16,7 @@ from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
 
-ANSWER_S = 10.0
+APPLY_TIMEOUT_S = 10.0
 POLL_S = 0.01
 
 
@@ -24,13 +24,13 @@ async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
     """Returns when the proxy has applied the wanted links. Raises ClusterError if it does not in time; PortTaken if it found a
     port in use."""
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(APPLY_TIMEOUT_S):
             while directory.wanted_links_file.exists():
                 if not is_running(proxy):
-                    raise failure_of(proxy, "has ended")
+                    raise failure_of(proxy, "has exited")
                 await asyncio.sleep(POLL_S)
     except TimeoutError:
-        raise failure_of(proxy, "does not answer") from None
+        raise failure_of(proxy, "does not respond") from None
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-"""The members of an AsyncCluster: each in a driver of its own, all in one event loop and one network in memory.
+"""The in-process members of an AsyncCluster: one driver each, on one event loop and an in-memory network.
 
 stopped ──start──▶ running ──stop──▶ stopped        configuration, storage and ports outlive a stop
 """
@@ -21,14 +21,14 @@ from kvcluster.mvcc import trim_wire_cache
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
 from kvcluster.rpc import RpcServices
-from kvcluster.security.tls import ServerTls
+from kvcluster.security.tls import ReloadingTls
 from kvcluster.server import ClientListener, Driver
 from kvcluster.timing.virtual_clock import VirtualClock
 
 ROUNDING_TICKS = 1e-6
 """Added before rounding down, because a clock that was moved to a tick may be slightly before it (floats)."""
 
-Named = int | str
+MemberRef = int | str
 """A member's number, or its name: m0, m1, …"""
 
 
@@ -50,13 +50,13 @@ class ClientPorts:
         return url
 
     async def reopen(self, driver: Driver, services: RpcServices | None) -> None:
-        """Opens all ports again, after `close`. Raises ConfigError if another program has taken one."""
+        """Opens all ports again, after `close`. Raises ConfigError if another process has taken one."""
         self.release()
         for url, tls in self.opened:
             await self._listen(driver, services, url, tls)
 
     async def _listen(self, driver: Driver, services: RpcServices | None, url: str, tls: TlsFiles) -> str:
-        listener = ClientListener(driver, services, tls=ServerTls(tls) if tls.is_on else None)
+        listener = ClientListener(driver, services, tls=ReloadingTls(tls) if tls.is_on else None)
         url = await listener.start(url)
         self._listeners.append(listener)
         return url
@@ -67,14 +67,14 @@ class ClientPorts:
             await listener.stop()
 
     def hold(self) -> None:
-        """Keeps closed ports from other programs, until `reopen` or `release`. They refuse connections."""
+        """Reserves the closed ports until `reopen` or `release`. Meanwhile they refuse connections."""
         for url, _ in self.opened:
             address = urlsplit(url)
             if address.hostname:  # not a unix socket
                 holding = socket.socket(socket.AF_INET6 if ":" in address.hostname else socket.AF_INET)
                 self._held.append(holding)
                 holding.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                with suppress(OSError):  # another program was faster
+                with suppress(OSError):  # another process was faster
                     holding.bind((address.hostname, address.port))
 
     def release(self) -> None:
@@ -113,7 +113,7 @@ class LeaseTime:
 
 
 class LocalMember:
-    """driver, services: None while the member is stopped. is_removed: it has left the cluster for good."""
+    """One in-process member. `driver` and `services` are None while it is stopped."""
 
     def __init__(self, config: MemberConfig, storage: MemoryStorage) -> None:
         self.config = config
@@ -136,19 +136,22 @@ class LocalMember:
         return self.driver
 
     async def reopen_ports(self) -> None:
-        """Opens the client ports that it had before a stop. Raises ConfigError if another program has taken one."""
+        """Opens the client ports that it had before a stop. Raises ConfigError if another process has taken one."""
         await self.ports.reopen(self.running, self.services)
 
 
 class LocalMembers:
-    """Finds, starts and stops the members. Iterating visits all, without those that were removed.
+    """Finds, starts and stops the members. Iteration skips removed members.
 
-    dice: for elections. clock: the time of leases; None: real time. on_tick: called with the member after each of its ticks.
+    Args:
+        rng: The source of seeds for elections.
+        clock: The clock for leases. None means real time.
+        on_tick: Called with a member after each of its ticks.
     """
 
     def __init__(
         self,
-        dice: Random,
+        rng: Random,
         clock: VirtualClock | None,
         progress_interval_s: float,
         on_tick: Callable[[LocalMember], object],
@@ -157,9 +160,9 @@ class LocalMembers:
         """By number. The numbers and names of removed members are not used again."""
         self.network = MemoryNetwork()
         self.is_over = False
-        """Whether the cluster was stopped for good."""
+        """Whether the cluster was stopped permanently."""
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._dice = dice
+        self._rng = rng
         self._clock = clock
         self._progress_interval_s = progress_interval_s
         self._on_tick = on_tick
@@ -170,11 +173,11 @@ class LocalMembers:
     def __len__(self) -> int:
         return sum(not member.is_removed for member in self.all)
 
-    def __getitem__(self, member: Named) -> LocalMember:
+    def __getitem__(self, member: MemberRef) -> LocalMember:
         """Raises ValueError if there is no such member."""
         return self.all[self.number(member)]
 
-    def number(self, member: Named) -> int:
+    def number(self, member: MemberRef) -> int:
         """Raises ValueError if there is no such member."""
         numbers = {each.name: number for number, each in enumerate(self.all) if not each.is_removed}
         number = member if isinstance(member, int) else numbers.get(member.strip(), -1)
@@ -183,12 +186,12 @@ class LocalMembers:
         return number
 
     def check_loop(self) -> None:
-        """Raises WrongLoopError in an event loop in which a call would wait for ever."""
+        """Raises WrongLoopError in an event loop in which a call would hang."""
         if self._loop is not None and asyncio.get_running_loop() is not self._loop:
             raise WrongLoopError
 
     def add(self, config: MemberConfig, storage: MemoryStorage) -> LocalMember:
-        """The new member is not started yet."""
+        """Adds a member without starting it."""
         member = LocalMember(config, storage)
         self.all.append(member)
         return member
@@ -198,7 +201,7 @@ class LocalMembers:
         if self.is_over:
             raise ValueError("the cluster was stopped; create another one")
         member.starts += 1
-        config = member.config = replace(member.config, incarnation=member.starts, seed=self._dice.getrandbits(32))
+        config = member.config = replace(member.config, incarnation=member.starts, seed=self._rng.getrandbits(32))
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
         driver.peers = self.network.join(config.id, driver.deliver, member.name)
         member.services = RpcServices(driver.member, progress_interval_s=self._progress_interval_s)
@@ -213,7 +216,7 @@ class LocalMembers:
         return driver
 
     async def stop(self, member: LocalMember) -> Member:
-        """Stops a running member, and closes its ports. Returns what it was until then."""
+        """Stops a running member and closes its ports. Returns the stopped Member."""
         driver, member.driver = member.running, None
         if self._clock is not None and member.lease_time is not None:
             self._clock.unfollow(member.lease_time)

@@ -1,7 +1,7 @@
-"""Decides which members a ProcessCluster starts: their names, URLs, ports, flags and data directories.
+"""Plans the members of a ProcessCluster: their names, URLs, ports, flags and data directories.
 
-a new cluster        `new`: m0, m1, … on ports that are free
-a data directory        `remembered`: the members whose data it contains, on the ports that they had
+`new` plans a new cluster (m0, m1, …) on free ports. `load` returns the members of an existing data directory, on their
+previous ports.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 from random import SystemRandom
 from urllib.parse import urlsplit
 
-from kvcluster.cluster.data_dir import Seat, dir_of, find_members, has_data, read_seats, write_seats
+from kvcluster.cluster.data_dir import MemberSpec, dir_of, find_members, has_data, read_member_specs, write_member_specs
 from kvcluster.cluster.signals import POLL_S
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.configuration.config import ServerConfig
@@ -26,14 +26,21 @@ OFFSETS = (0, 20000, 30000, 40000, 50000)
 """Offsets of the members' client ports from the base port: 2379, 22379, 32379, as in etcd's Procfile. Peer ports are one
 above."""
 CHOSEN_PORTS = range(10_000, 32_768)
-"""Systems give higher ports to outgoing connections, and a member that starts again needs the port that it had."""
+"""Below the ephemeral port range, because a restarted member needs its previous port."""
 FREED_S = 1.0
-"""How long the ports of members that were killed may stay in use: until the system has ended all their threads."""
+"""How long the ports of killed members may stay in use, until the kernel has terminated all their threads."""
 
 
-class Seats:
-    """directory: contains the logs and the secret. data_dir: None = the members keep their data in memory. host, flags: of all
-    members. client_urls: for each member, instead of a port from base_port; 0 = any free one."""
+class MemberPlanner:
+    """Builds MemberSpecs, and the flags to start them with.
+
+    Args:
+        directory: The state directory, with the logs and the peer secret.
+        data_dir: The data directory. None keeps the data in memory.
+        host: The address that all members listen on.
+        flags: The flags that all members share.
+        client_urls: URLs for each member, instead of ports derived from base_port. Port 0 means any free port.
+    """
 
     def __init__(
         self,
@@ -57,22 +64,22 @@ class Seats:
 
     # -- members that are not started yet -----------------------------------------------------------------------------
 
-    def new(self, count: int) -> list[Seat]:
+    def new(self, count: int) -> list[MemberSpec]:
         """The members of a new cluster. Raises ClusterError for a port in use."""
         wanted = [self.base_port + offset if self.base_port else 0 for offset in OFFSETS[:count]]
         ports = self._find_ports([port for client in wanted for port in (client, client and client + 1)])
-        seats = []
+        specs = []
         for number in range(len(wanted)):
             urls = self._choose_ports(number) if self._client_urls else [self._client_url(ports[2 * number])]
-            seats.append(Seat(f"m{number}", urls, self._url(self.peer_scheme, ports[2 * number + 1])))
-        return seats
+            specs.append(MemberSpec(f"m{number}", urls, self._url(self.peer_scheme, ports[2 * number + 1])))
+        return specs
 
-    def one_more(self, names: Collection[str], *, has_proxy: bool) -> tuple[Seat, str]:
-        """One more member, on free ports, and the peer URL that it listens on. names: of those that there are."""
+    def additional(self, names: Collection[str], *, has_proxy: bool) -> tuple[MemberSpec, str]:
+        """Returns an additional member on free ports, and its listen peer URL. `names` are the existing members."""
         name = next(name for number in range(1000) if (name := f"m{number}") not in names and not self.has_data(name))
         client_port, peer_port, listen_port = self._find_ports([0, 0, 0])
-        seat = Seat(name, [self._client_url(client_port)], self._url(self.peer_scheme, peer_port))
-        return seat, self._url("http", listen_port) if has_proxy else seat.peer_url
+        spec = MemberSpec(name, [self._client_url(client_port)], self._url(self.peer_scheme, peer_port))
+        return spec, self._url("http", listen_port) if has_proxy else spec.peer_url
 
     def restore(self, snapshot: Path, count: int) -> None:
         """Creates the data of the members of a new cluster from a backup (kvcluster/server/restoring.py).
@@ -87,81 +94,83 @@ class Seats:
                 f"{self.data_dir} has data already: name another directory, or start it without the snapshot"
             )
         database = check_hash(read_file(snapshot))
-        seats = self.new(count)
-        cluster = ",".join(f"{seat.name}={seat.peer_url}" for seat in seats)
+        specs = self.new(count)
+        cluster = ",".join(f"{spec.name}={spec.peer_url}" for spec in specs)
         try:
-            for seat in seats:
+            for spec in specs:
                 config = ServerConfig(
-                    name=seat.name, data_dir=str(dir_of(self.data_dir, seat.name)), initial_cluster=cluster,
-                    initial_advertise_peer_urls=(seat.peer_url,),
+                    name=spec.name, data_dir=str(dir_of(self.data_dir, spec.name)), initial_cluster=cluster,
+                    initial_advertise_peer_urls=(spec.peer_url,),
                 )  # fmt: skip
                 restore_snapshot(config, database)
-            self.remember([seat._replace(has_data=True) for seat in seats])
+            self.save([spec._replace(has_data=True) for spec in specs])
         except BaseException:
-            for seat in seats:
-                shutil.rmtree(dir_of(self.data_dir, seat.name), ignore_errors=True)
+            for spec in specs:
+                shutil.rmtree(dir_of(self.data_dir, spec.name), ignore_errors=True)
             raise
 
-    def remembered(self) -> list[Seat]:
-        """The members whose data is in the data directory; empty for a new cluster. Raises ClusterError for a damaged file."""
+    def load(self) -> list[MemberSpec]:
+        """The members whose data is in the data directory; empty for a new cluster. Raises ClusterError for a corrupt file."""
         if self.data_dir is None:
             return []
-        seats = read_seats(self.data_dir)
-        if not seats and (found := find_members(self.data_dir)):
+        specs = read_member_specs(self.data_dir)
+        if not specs and (found := find_members(self.data_dir)):
             rows = zip(found.items(), self.new(len(found)), strict=True)
-            seats = [seat._replace(name=name, peer_url=url) for (name, url), seat in rows]
-        if not self._client_urls or not seats:
-            return [seat._replace(client_urls=list(map(self._with_scheme, seat.client_urls))) for seat in seats]
-        if len(seats) != len(self._client_urls):
-            raise ClusterError(f"{self.data_dir} has the data of {len(seats)} members: use --members {len(seats)}")
-        return [seat._replace(client_urls=self._choose_ports(number)) for number, seat in enumerate(seats)]
+            specs = [spec._replace(name=name, peer_url=url) for (name, url), spec in rows]
+        if not self._client_urls or not specs:
+            return [spec._replace(client_urls=list(map(self._with_scheme, spec.client_urls))) for spec in specs]
+        if len(specs) != len(self._client_urls):
+            raise ClusterError(f"{self.data_dir} has the data of {len(specs)} members: use --members {len(specs)}")
+        return [spec._replace(client_urls=self._choose_ports(number)) for number, spec in enumerate(specs)]
 
-    def find_lost(self, seats: Sequence[Seat]) -> set[str]:
-        """The members whose directories had data, and have none now. Raises ClusterError if the others are too few to replace them.
+    def find_lost(self, specs: Sequence[MemberSpec]) -> set[str]:
+        """Returns the members that lost their data. Raises ClusterError if the others have no quorum to replace them.
 
         As voters with an empty log, they could elect a leader that lacks acknowledged writes.
         """
-        lost = {seat.name for seat in seats if seat.has_data and not self.has_data(seat.name)}
-        if lost and 2 * len(lost) >= len(seats):
+        lost = {spec.name for spec in specs if spec.has_data and not self.has_data(spec.name)}
+        if lost and 2 * len(lost) >= len(specs):
             raise ClusterError(
-                f"{self.data_dir} has no data of {', '.join(sorted(lost))} any more, and {len(seats) - len(lost)} of "
-                f"{len(seats)} members are too few to replace what is missing. Bring the directories back, or restore a snapshot "
+                f"{self.data_dir} has no data of {', '.join(sorted(lost))} any more, and {len(specs) - len(lost)} of "
+                f"{len(specs)} members are too few to replace what is missing. Bring the directories back, or restore a snapshot "
                 "into a new directory: kvcluster snapshot restore"
             )
         return lost
 
-    def plan(self, seat: Seat, listen_peer_url: str, cluster: str, state: str) -> MemberProcess:
+    def plan(self, spec: MemberSpec, listen_peer_url: str, cluster: str, state: str) -> MemberProcess:
         """The member with all its flags. cluster, state: --initial-cluster and --initial-cluster-state."""
-        urls = ",".join(seat.client_urls)
+        urls = ",".join(spec.client_urls)
         flags = {
             **self.flags,
-            "name": seat.name,
+            "name": spec.name,
             "initial-cluster": cluster,
             "initial-cluster-state": state,
             "listen-client-urls": urls,
             "advertise-client-urls": urls,
             "listen-peer-urls": listen_peer_url,
-            "initial-advertise-peer-urls": seat.peer_url,
+            "initial-advertise-peer-urls": spec.peer_url,
             "peer-secret-file": str(self._directory.secret_file),
         }
         if self.data_dir is not None:
-            flags["data-dir"] = str(dir_of(self.data_dir, seat.name))
-        log = self._directory.path / f"{seat.name}.log"
-        return MemberProcess(seat.name, 0, "", seat.client_urls[0], seat.peer_url, str(log), flags)
+            flags["data-dir"] = str(dir_of(self.data_dir, spec.name))
+        log = self._directory.path / f"{spec.name}.log"
+        return MemberProcess(spec.name, 0, "", spec.client_urls[0], spec.peer_url, str(log), flags)
 
     # -- the data directory ----------------------------------------------------------------------------------------------
 
     def has_data(self, name: str) -> bool:
         return self.data_dir is not None and has_data(self.data_dir, name)
 
-    def remember(self, seats: Sequence[Seat]) -> None:
+    def save(self, specs: Sequence[MemberSpec]) -> None:
         if self.data_dir is not None:
-            write_seats(self.data_dir, seats)
+            write_member_specs(self.data_dir, specs)
 
-    def remember_members(self, members: Sequence[MemberProcess]) -> None:
-        self.remember(
+    def save_members(self, members: Sequence[MemberProcess]) -> None:
+        self.save(
             [
-                Seat(each.name, each.flags["listen-client-urls"].split(","), each.peer_url, self.has_data(each.name))
+                MemberSpec(
+                    each.name, each.flags["listen-client-urls"].split(","), each.peer_url, self.has_data(each.name)
+                )
                 for each in members
             ]
         )
@@ -172,9 +181,11 @@ class Seats:
         """URLs on which members can listen behind the proxy between them."""
         return [self._url("http", port) for port in self._find_ports([0] * count)]
 
-    async def wait_free(self, seats: Sequence[Seat]) -> None:
-        """Raises ClusterError if a port of these members is in use: the program there would be taken for the member."""
-        urls = [urlsplit(url) for seat in seats for url in (*seat.client_urls, seat.peer_url)]
+    async def wait_free(self, specs: Sequence[MemberSpec]) -> None:
+        """Raises ClusterError if a port of these members is in use, because that process would be mistaken for the
+        member.
+        """
+        urls = [urlsplit(url) for spec in specs for url in (*spec.client_urls, spec.peer_url)]
         hint = f"the cluster in {self.data_dir} needs it. Is it running already?"
         deadline_s = time.monotonic() + FREED_S
         while True:

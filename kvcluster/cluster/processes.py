@@ -1,15 +1,14 @@
-"""Runs the members of a cluster as processes: ProcessCluster, which `kvcluster up` and its related commands use too.
+"""ProcessCluster: an etcd cluster of local processes, which also implements `kvcluster up` and related commands.
 
-    start: check ports --> claim the state directory --> start members --> wait until they have a leader and all answer
-           any failure --> end the started members, release the directory, report the end of the failing member's log
+    start: check ports --> lock the state directory --> start members --> wait until they have a leader and all respond
+           any failure --> terminate the members, release the directory, report the tail of the failed member's log
     stop:  SIGTERM --> GRACE_S --> SIGKILL --> empty the directory
 
-The state directory (state.py) belongs to one cluster at a time: while one of its processes runs, another `start` is rejected. It
-says which members there are, so several programs can change one cluster: `ProcessCluster.attach` opens a running one.
+The state directory (state.py) belongs to one cluster at a time: while any of its processes runs, another `start` is
+rejected. It lists the members, so several processes can manage one cluster through `ProcessCluster.attach`.
 
-With a data directory, members come back with their data and identity, one by one or all together. Without one they keep their data
-in memory: a member that ends has lost its log and its vote, and the others reject its old identity. `start_member` then replaces
-it by a new member.
+With a data directory, members restart with their data and identity. Without one, a member that exits loses its log and
+its vote, and the others reject its old identity. `start_member` then replaces it with a new member.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from urllib.parse import urlsplit
 
 from kvcluster.client import RemoteClient, connect
 from kvcluster.cluster.children import Children
-from kvcluster.cluster.data_dir import Seat, data_dir_of, hold
-from kvcluster.cluster.faults import Faults
+from kvcluster.cluster.data_dir import MemberSpec, data_dir_of, hold
+from kvcluster.cluster.faults import ClusterFaults
 from kvcluster.cluster.links import changed_links, wait_applied
-from kvcluster.cluster.member_specs import OFFSETS, Seats
+from kvcluster.cluster.member_specs import OFFSETS, MemberPlanner
 from kvcluster.cluster.readiness import PortTaken, failure_of, until_following, wait_ready
-from kvcluster.cluster.replacement import add_learner, find_seat, promote, remove_member_at
-from kvcluster.cluster.signals import POLL_S, end_processes, is_running, kill_processes, send
+from kvcluster.cluster.replacement import add_learner, find_member_id, promote, remove_member_at
+from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, send, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir, is_paused
 from kvcluster.cluster.status import ASK_S, MemberStatus, client_tls, cluster_status, etcdctl_environment
 from kvcluster.errors import ConfigError, KvClusterError
@@ -48,21 +47,35 @@ PORT_ATTEMPTS = 3
 
 
 class ProcessCluster:
-    """A cluster whose members are processes of this machine, named m0, m1, …
+    """An etcd cluster whose members are local processes, named m0, m1, …
 
-    base_port: of the first member, 0 = any free ports. state_dir: default `default_state_dir()`. data_dir: where the members keep
-    their data, None: in memory. If it already contains the data of a cluster, or of members that `kvcluster snapshot restore` has
-    created, all of these are started, whatever members and base_port are. Those whose directories are empty now are replaced, and a
-    minority that ends because of damaged files does not prevent the start. snapshot: a backup of etcd, or of this store, that the
-    members begin with; the data directory must be empty, and without one `stop` removes the data. serve_args: more flags for every
-    member (`kvcluster serve --help`). client_urls: for each member the URLs to serve clients on, instead of a port from
-    `base_port`; port 0 is any free port, and the first URL is used to check the member. faults: sends the messages between
-    members through a proxy, so that `faults` can also cut and delay them. Raises ConfigError for invalid values.
+    Use it for real crashes, signals and data on disk. `async with` starts and stops it, and the members exit even if
+    this process is killed. After a plain `start` they outlive this process, as with `kvcluster up`. Methods that take a
+    member name raise ClusterError if there is no such member, or if they time out.
 
-    `async with ProcessCluster(...)` starts and ends it; if this program is killed, the members end too. After `start` alone they
-    keep running when this program ends (`kvcluster up` does that).
+    Args:
+        members: The number of members, from 1 to 5.
+        base_port: The client port of the first member. 0 means any free ports.
+        host: The address that the members listen on.
+        state_dir: The directory for PIDs and logs. Default: $XDG_STATE_HOME/kvcluster.
+        data_dir: The data directory; None keeps the data in memory. If it already holds a cluster, or members from
+            `kvcluster snapshot restore`, those are started regardless of `members` and `base_port`. Members whose
+            directories are now empty are replaced, and a minority with corrupt files does not prevent the start.
+        snapshot: A snapshot of etcd or kvcluster to restore. The data directory must be empty; without one, `stop`
+            removes the data.
+        serve_args: Additional flags for every member. See `kvcluster serve --help`.
+        client_urls: The client URLs of each member, instead of ports derived from `base_port`. Port 0 means any free
+            port. The first URL is used for health checks.
+        faults: Route peer traffic through a proxy, so that `faults` can partition, delay and drop it.
+        ready_s: The timeout in seconds for the start and for membership changes.
 
-    Methods for one member raise ClusterError if there is no member of that name, or if the operation takes too long.
+    Raises:
+        ConfigError: An argument is invalid.
+
+    Example:
+
+        async with ProcessCluster(members=1, base_port=0, state_dir="state") as cluster:
+            print(cluster.client_urls)
     """
 
     def __init__(
@@ -91,7 +104,7 @@ class ProcessCluster:
         self._snapshot = None if snapshot is None else Path(snapshot)
         if snapshot is not None and data_dir is None:
             data_dir = self._directory.restored_dir
-        self._seats = Seats(
+        self._planner = MemberPlanner(
             self._directory,
             Path(data_dir).absolute() if data_dir else None,
             host,
@@ -103,19 +116,27 @@ class ProcessCluster:
         self._has_proxy = faults
         self._ready_s = ready_s
         self._is_ours = False
-        """Whether `stop` may end what runs in the directory."""
+        """Whether `stop` may terminate the processes in the state directory."""
         self.faults = ProcessFaults(self, self._directory)
-        if faults and self._seats.peer_scheme == "https":
+        if faults and self._planner.peer_scheme == "https":
             raise ConfigError("faults of links need connections between members without TLS")
 
     @classmethod
     def attach(cls, state_dir: str | Path | None = None, *, ready_s: float = READY_S) -> ProcessCluster:
-        """The cluster that another program started. Raises ClusterError if there is none."""
+        """Attaches to a cluster that another process started.
+
+        Args:
+            state_dir: The cluster's state directory.
+            ready_s: The timeout of operations, in seconds.
+
+        Raises:
+            ClusterError: No cluster is running there.
+        """
         cluster = cls(state_dir=state_dir, ready_s=ready_s)
         first = cluster._directory.check_members()[0]
         cluster._is_ours = True
         cluster._has_proxy = cluster._directory.proxy() is not None
-        cluster._seats = Seats(
+        cluster._planner = MemberPlanner(
             cluster._directory,
             data_dir_of(Path(first.flags["data-dir"])) if "data-dir" in first.flags else None,
             urlsplit(first.peer_url).hostname or "",
@@ -124,7 +145,7 @@ class ProcessCluster:
         return cluster
 
     async def __aenter__(self) -> ProcessCluster:
-        await self.start(ends_with_parent=True)
+        await self.start(exit_with_parent=True)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -132,40 +153,44 @@ class ProcessCluster:
 
     @property
     def members(self) -> list[MemberProcess]:
-        """The processes of all members, also of those that have ended. Empty before `start` and after `stop`."""
+        """The processes of all members, including exited ones. Empty before `start` and after `stop`."""
         return self._directory.members() if self._is_ours else []
 
     def is_running(self, name: str) -> bool:
-        """Whether the process of a member runs."""
+        """Returns whether the process of the member `name` is running."""
         return is_running(self.member(name))
 
     @property
     def client_urls(self) -> list[str]:
-        """The URL of each member, for etcd clients."""
+        """The client URL of each member."""
         return [member.client_url for member in self.members]
 
     @property
     def peer_secret_file(self) -> Path:
-        """The file that another member needs to join this cluster: kvcluster serve --peer-secret-file."""
+        """The file that a joining member needs for `kvcluster serve --peer-secret-file`."""
         return self._directory.secret_file
 
     def member(self, name: str) -> MemberProcess:
-        """The process of a member. Raises ClusterError for an unknown name."""
+        """Returns the process of the member `name`."""
         for member in self.members:
             if member.name == name:
                 return member
         raise ClusterError(f"there is no member {name}; there are: {', '.join(each.name for each in self.members)}")
 
-    # -- life ---------------------------------------------------------------------------------------------------------
+    # -- lifecycle----------------------------------------------------------------------------------------------------
 
-    async def start(self, *, ends_with_parent: bool = False) -> None:
-        """Returns when the members have a leader and all answer. Raises ClusterError; no process is left running then.
+    async def start(self, *, exit_with_parent: bool = False) -> None:
+        """Starts the members, and returns once they have a leader and all respond.
 
-        ends_with_parent: the members end with this program, even if it is killed.
+        Args:
+            exit_with_parent: Make the members exit with this process, even if it is killed.
+
+        Raises:
+            ClusterError: The start failed. No process is left running.
         """
         left = self._directory.claim()
         self._is_ours = True
-        self._children.end_with_parent = ends_with_parent
+        self._children.exit_with_parent = exit_with_parent
         try:
             if left is not None:
                 await kill_processes([left])
@@ -178,72 +203,72 @@ class ProcessCluster:
 
     async def _try_start(self) -> None:
         if self._snapshot is not None:
-            self._seats.restore(self._snapshot, self._member_count)
-        seats = self._seats.remembered()
-        await self._seats.wait_free(seats)
+            self._planner.restore(self._snapshot, self._member_count)
+        specs = self._planner.load()
+        await self._planner.wait_free(specs)
         for attempt in range(PORT_ATTEMPTS):
             try:
-                await self._start_members(seats or self._seats.new(self._member_count))
+                await self._start_members(specs or self._planner.new(self._member_count))
                 return
             except PortTaken:
-                if seats or self._seats.base_port or attempt == PORT_ATTEMPTS - 1:
+                if specs or self._planner.base_port or attempt == PORT_ATTEMPTS - 1:
                     raise
-                await self._end_all()
+                await self._terminate_all()
 
     async def stop(self) -> None:
-        """Ends all members, also those that were added later, and releases the directory. Safe to call twice."""
+        """Terminates all members, including those added later, and releases the state directory. Idempotent."""
         if self._is_ours:
-            await self._end_all()
+            await self._terminate_all()
             self._directory.clear()
             self._is_ours = False
 
     @property
     def data_dir(self) -> Path | None:
-        """Where the members keep their data; None: in memory."""
-        return self._seats.data_dir
+        """The data directory, or None if the data is in memory."""
+        return self._planner.data_dir
 
-    async def _end_all(self) -> None:
-        await end_processes(self.members)
+    async def _terminate_all(self) -> None:
+        await terminate_processes(self.members)
         proxy = self._directory.proxy()
-        if proxy is not None:  # after the members: a leader hands the leadership over through it
+        if proxy is not None:  # after the members: a leader transfers leadership through it
             await kill_processes([proxy])
-        self._children.forget_ended()
+        self._children.reap_all()
 
-    async def _start_members(self, seats: Sequence[Seat]) -> None:
-        self._seats.remember(seats)  # all at once, so that a start that is interrupted forgets none
-        listening = {seat.name: seat.peer_url for seat in seats}
+    async def _start_members(self, specs: Sequence[MemberSpec]) -> None:
+        self._planner.save(specs)  # all at once, so that a start that is interrupted forgets none
+        listening = {spec.name: spec.peer_url for spec in specs}
         if self._has_proxy:
-            listening = dict(zip(listening, self._seats.free_peer_urls(len(seats)), strict=True))
-            links = Links({seat.name: (seat.peer_url, listening[seat.name]) for seat in seats})
+            listening = dict(zip(listening, self._planner.free_peer_urls(len(specs)), strict=True))
+            links = Links({spec.name: (spec.peer_url, listening[spec.name]) for spec in specs})
             write_private_file(self._directory.wanted_links_file, links.to_json())
             proxy = MemberProcess("proxy", 0, "", "", "", str(self._directory.path / "proxy.log"))
             proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._directory.path))
             self._directory.write([], proxy)
-        cluster = ",".join(f"{seat.name}={seat.peer_url}" for seat in seats)
-        planned = [self._seats.plan(seat, listening[seat.name], cluster, "new") for seat in seats]
-        lost = self._seats.find_lost(seats)
+        cluster = ",".join(f"{spec.name}={spec.peer_url}" for spec in specs)
+        planned = [self._planner.plan(spec, listening[spec.name], cluster, "new") for spec in specs]
+        lost = self._planner.find_lost(specs)
         for member in planned:
             if member.name not in lost:
                 self._spawn(member)
         if self._has_proxy:
             await wait_applied(self._directory, proxy)
-        await self._wait_started(can_miss_some=any(seat.has_data for seat in seats))
+        await self._wait_started(can_miss_some=any(spec.has_data for spec in specs))
         for member in planned:
             if member.name in lost:
                 await self._replace(member, is_learner=member.name in await self._learners())
-        self._seats.remember_members(self.members)
+        self._planner.save_members(self.members)
 
     async def _wait_started(self, *, can_miss_some: bool) -> None:
-        """Returns when the members are ready. can_miss_some: a quorum is enough if the others have ended."""
+        """Returns when the members are ready. can_miss_some: a quorum is enough if the others have exited."""
         try:
-            await wait_ready(self.members, self._ready_s, self.wait_ended)
+            await wait_ready(self.members, self._ready_s, self.wait_exited)
         except PortTaken:
             raise
         except ClusterError:
             running = [member for member in self.members if is_running(member)]
             if not can_miss_some or not len(self.members) > len(running) > len(self.members) // 2:
                 raise
-            await wait_ready(running, self._ready_s, self.wait_ended)
+            await wait_ready(running, self._ready_s, self.wait_exited)
 
     def _spawn(self, member: MemberProcess) -> MemberProcess:
         """Starts a member's process, and notes it in the state directory."""
@@ -255,14 +280,24 @@ class ProcessCluster:
     # -- one member ---------------------------------------------------------------------------------------------------
 
     async def stop_member(self, name: str) -> None:
-        """Ends a member with SIGTERM: a leader first hands the leadership over."""
-        await end_processes([_check_running(self.member(name))])
+        """Stops a member gracefully with SIGTERM. A leader first transfers leadership.
+
+        Args:
+            name: The member's name.
+        """
+        await terminate_processes([_check_running(self.member(name))])
 
     async def start_member(self, name: str) -> bool:
-        """Starts a member that has ended. Returns whether it had lost its data, and has therefore been replaced by a new member
-        with its name and addresses, which has received the data from the others.
+        """Starts a member that has exited.
 
-        With its data on disk, or as the only member, it returns with its old identity.
+        With its data on disk, or as the only member, it keeps its identity. Otherwise a new member with the same name
+        and addresses replaces it, and catches up from the others.
+
+        Args:
+            name: The member's name.
+
+        Returns:
+            Whether the member was replaced.
         """
         member = self.member(name)
         if is_running(member):
@@ -274,32 +309,39 @@ class ProcessCluster:
             return True
         started = self._spawn(member)
         if sum(map(is_running, self.members)) > len(self.members) // 2:  # otherwise there is no leader yet
-            await wait_ready([started], self._ready_s, self.wait_ended)
+            await wait_ready([started], self._ready_s, self.wait_exited)
         return False
 
-    async def start_ended(self, *, besides: Collection[str] = ()) -> dict[str, bool]:
-        """Starts all members that have ended, except `besides`. Returns their names, and for each what `start_member` returns."""
-        ended = [member.name for member in self.members if not is_running(member)]
-        return {name: await self.start_member(name) for name in ended if name not in besides}
+    async def start_exited(self, *, besides: Collection[str] = ()) -> dict[str, bool]:
+        """Starts all members that have exited.
+
+        Args:
+            besides: The names of members to skip.
+
+        Returns:
+            For each started member, by name, whether it was replaced.
+        """
+        exited = [member.name for member in self.members if not is_running(member)]
+        return {name: await self.start_member(name) for name in exited if name not in besides}
 
     def _must_replace(self, name: str) -> bool:
-        """Whether a member that has ended cannot return as it was: its data is lost, and others know its old identity."""
-        return len(self.members) > 1 and not self._seats.has_data(name)
+        """Whether a member that has exited cannot return as it was: its data is lost, and others know its old identity."""
+        return len(self.members) > 1 and not self._planner.has_data(name)
 
     async def _learners(self) -> set[str]:
-        """The names of the members without a vote, as those that run know them. Empty if none answers."""
+        """Returns the names of the learners, according to the running members. Empty if none responds."""
         names = {member.peer_url: member.name for member in self.members}
         try:
             async with await _connect(self.members) as client:
-                learners = [seat for seat in await client.members() if seat.is_learner]
+                learners = [info for info in await client.members() if info.is_learner]
         except (OSError, KvClusterError):
             return set()
-        return {names.get(seat.peer_urls[0], seat.name or f"{seat.id:x}") for seat in learners}
+        return {names.get(info.peer_urls[0], info.name or f"{info.id:x}") for info in learners}
 
     def _count_votes(self, learners: Collection[str], *, besides: str = "") -> tuple[int, int]:
-        """(how many members with a vote run and are not paused, how many have one)."""
+        """Returns the number of voters that are running and not paused, and the number of all voters."""
         voters = [member for member in self.members if member.name not in learners]
-        return sum(member.name != besides and _can_answer(member) for member in voters), len(voters)
+        return sum(member.name != besides and _is_responsive(member) for member in voters), len(voters)
 
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
@@ -311,7 +353,7 @@ class ProcessCluster:
                 f"{voters} members are too few to replace it. For a new cluster: kvcluster down, kvcluster up"
             )
         others_learning = sorted(set(learners) - {member.name})
-        if len(others_learning) >= int(self._seats.flags.get("max-learners", 1)):
+        if len(others_learning) >= int(self._planner.flags.get("max-learners", 1)):
             names = " ".join(others_learning)
             raise ClusterError(
                 f"member {member.name} cannot be replaced now: its successor has to join as a learner, and the cluster "
@@ -342,23 +384,30 @@ class ProcessCluster:
 
     async def _try_join(self, client: RemoteClient, member: MemberProcess, *, is_learner: bool) -> None:
         id = await add_learner(client, member.peer_url)
-        seats = await client.members()
+        infos = await client.members()
         cluster = ",".join(
-            f"{member.name if seat.id == id else seat.name or f'{seat.id:x}'}={url}"
-            for seat in seats
-            for url in seat.peer_urls
+            f"{member.name if info.id == id else info.name or f'{info.id:x}'}={url}"
+            for info in infos
+            for url in info.peer_urls
         )
         started = self._spawn(
             member._replace(flags={**member.flags, "initial-cluster": cluster, "initial-cluster-state": "existing"})
         )
-        self._seats.remember_members(self.members)
+        self._planner.save_members(self.members)
         if is_learner:
             await until_following(started)
         else:
             await promote(client, id)
 
     async def restart_member(self, name: str) -> bool:
-        """`stop_member`, if it is running, and `start_member`. A member that could not come back is not stopped."""
+        """Stops a member if it is running, and starts it again. A member that could not rejoin is not stopped.
+
+        Args:
+            name: The member's name.
+
+        Returns:
+            Whether the member was replaced, as for `start_member`.
+        """
         member = self.member(name)
         if self._must_replace(name):
             self._check_replaceable(member, await self._learners())
@@ -366,23 +415,43 @@ class ProcessCluster:
             await self.stop_member(name)
         return await self.start_member(name)
 
-    async def wait_ended(self, name: str) -> int:
-        """Waits until a process that this program started has ended. Returns its exit code, or minus the signal."""
-        return await self._children.wait_ended(self.member(name).name)
+    async def wait_exited(self, name: str) -> int:
+        """Waits until a member that this process started has exited.
+
+        Args:
+            name: The member's name.
+
+        Returns:
+            The exit code, or the negative signal number.
+        """
+        return await self._children.wait_exited(self.member(name).name)
 
     # -- the cluster --------------------------------------------------------------------------------------------------
 
     async def status(self) -> list[MemberStatus]:
-        """The status of each member, as `kvcluster status` shows it."""
+        """Returns the status of each member, as `kvcluster status` shows it."""
         return await cluster_status(self._directory)
 
     def environment(self, name: str = "") -> dict[str, str]:
-        """The variables with which etcdctl connects to all members, or to one."""
+        """Returns the environment variables that point etcdctl at this cluster.
+
+        Args:
+            name: A single member to connect to. By default, all members.
+        """
         return etcdctl_environment([self.member(name)] if name else self.members)
 
     async def wait_leader(self, *, other_than: str | None = None) -> str:
-        """Waits until a quorum follows a leader, and returns its name. Raises ClusterError if there is none in time, and at
-        once if too few members run. other_than: a former leader that does not count."""
+        """Waits until a quorum follows a leader.
+
+        Args:
+            other_than: The name of a former leader to ignore.
+
+        Returns:
+            The leader's name.
+
+        Raises:
+            ClusterError: No leader was elected in time, or too few members are running for a quorum.
+        """
         try:
             async with asyncio.timeout(self._ready_s):
                 while True:
@@ -406,7 +475,14 @@ class ProcessCluster:
             raise ClusterError(f"no member leads a quorum after {self._ready_s:g} s: see kvcluster status") from None
 
     async def move_leader(self, name: str = "") -> str:
-        """Transfers the leadership to a member; by default to the one with the newest log. Returns its name."""
+        """Transfers leadership.
+
+        Args:
+            name: The new leader. By default, the follower with the most recent log.
+
+        Returns:
+            The new leader's name.
+        """
         if name:
             self.member(name)
         leader = await self.wait_leader()
@@ -421,28 +497,41 @@ class ProcessCluster:
         return target.name
 
     async def add_member(self, *, learner: bool = False) -> str:
-        """Starts one more member, on free ports, and returns its name. It joins without a vote; unless `learner`, it gets one as
-        soon as it has received the data. Raises TooManyLearnersError."""
+        """Adds a member on free ports as a learner, and promotes it once it has caught up.
+
+        Args:
+            learner: Leave the member a learner.
+
+        Returns:
+            The new member's name.
+
+        Raises:
+            TooManyLearnersError: The cluster has reached its limit of learners.
+        """
         await self.wait_leader()
-        seat, listening = self._seats.one_more([member.name for member in self.members], has_proxy=self._has_proxy)
+        spec, listening = self._planner.additional([member.name for member in self.members], has_proxy=self._has_proxy)
         if self._has_proxy:
             async with changed_links(self._directory) as links:
-                links.routes[seat.name] = (seat.peer_url, listening)
-        member = self._seats.plan(seat, listening, "", "existing")
+                links.routes[spec.name] = (spec.peer_url, listening)
+        member = self._planner.plan(spec, listening, "", "existing")
         try:
             async with asyncio.timeout(self._ready_s), await _connect(self.members) as client:
                 await self._join(client, member, is_learner=learner)
         except TimeoutError:
             raise failure_of(member, f"has not joined within {self._ready_s:g} s") from None
-        return seat.name
+        return spec.name
 
     async def promote(self, name: str) -> None:
-        """Gives a learner a vote, as soon as it has received the data."""
+        """Promotes a learner to a voter once it has caught up.
+
+        Args:
+            name: The learner's name.
+        """
         member = self.member(name)
         await self.wait_leader()
         try:
             async with asyncio.timeout(self._ready_s), await _connect(self.members) as client:
-                id = await find_seat(client, member.peer_url)
+                id = await find_member_id(client, member.peer_url)
                 if id is None:
                     raise ClusterError(f"the cluster does not know member {name} any more")
                 await promote(client, id)
@@ -450,7 +539,11 @@ class ProcessCluster:
             raise failure_of(member, f"has not received the data within {self._ready_s:g} s") from None
 
     async def remove_member(self, name: str) -> None:
-        """Removes a member from the cluster for good, and ends its process. A leader first hands the leadership over."""
+        """Removes a member from the cluster and terminates its process. A leader first transfers leadership.
+
+        Args:
+            name: The member's name.
+        """
         member = self.member(name)
         if len(self.members) == 1:
             raise ClusterError(f"member {name} is the only one")
@@ -460,7 +553,7 @@ class ProcessCluster:
         await self._forget(name)
 
     async def _expel(self, member: MemberProcess) -> None:
-        """Removes a member from the cluster, and ends its process."""
+        """Removes a member from the cluster, and terminates its process."""
         try:
             async with asyncio.timeout(self._ready_s), await _connect(self.members, besides=member.name) as client:
                 await remove_member_at(client, member.peer_url)
@@ -468,19 +561,19 @@ class ProcessCluster:
             raise ClusterError(
                 f"member {member.name} was not removed within {self._ready_s:g} s; a quorum must run"
             ) from None
-        await end_processes([each for each in self.members if each.name == member.name])
+        await terminate_processes([each for each in self.members if each.name == member.name])
 
     async def _forget(self, name: str) -> None:
-        """Removes a member that has ended from the files."""
+        """Removes a member that has exited from the files."""
         self._directory.remove(name)
-        self._seats.remember_members(self.members)
+        self._planner.save_members(self.members)
         if self._has_proxy:
             async with changed_links(self._directory) as links:
                 links.remove(name)
 
 
-class ProcessFaults(Faults[str]):
-    """Faults of the links need a cluster that was started with `faults`, and raise ClusterError in others."""
+class ProcessFaults(ClusterFaults[str]):
+    """Fault injection for a ProcessCluster. Network faults raise ClusterError unless it was started with `faults`."""
 
     _cluster: ProcessCluster
 
@@ -494,15 +587,15 @@ class ProcessFaults(Faults[str]):
         return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
 
     async def kill(self, member: str) -> None:
-        """Ends a member with SIGKILL."""
+        """Kills a member with SIGKILL."""
         await kill_processes([_check_running(self._cluster.member(member))])
 
     async def pause(self, member: str) -> None:
-        """Freezes a member with SIGSTOP: it keeps its connections and answers nobody."""
+        """Freezes a member with SIGSTOP. It keeps its connections but does not respond."""
         send(_check_running(self._cluster.member(member)), signal.SIGSTOP)
 
     async def resume(self, member: str) -> None:
-        """Continues a paused member."""
+        """Resumes a paused member with SIGCONT."""
         send(_check_running(self._cluster.member(member)), signal.SIGCONT)
 
     def _names(self) -> list[str]:
@@ -521,19 +614,19 @@ class ProcessFaults(Faults[str]):
 
 
 async def _connect(members: Sequence[MemberProcess], *, besides: str = "") -> RemoteClient:
-    """A client of those members that can answer. Raises ClusterError if there is none."""
-    able = [member for member in members if member.name != besides and _can_answer(member)]
+    """Returns a client of the responsive members. Raises ClusterError if there are none."""
+    able = [member for member in members if member.name != besides and _is_responsive(member)]
     if not able:
         raise ClusterError("no other member is running")
     return await connect([member.client_url for member in able], timeout_s=ASK_S, tls=client_tls(able[0].flags))
 
 
-def _can_answer(member: MemberProcess) -> bool:
+def _is_responsive(member: MemberProcess) -> bool:
     return is_running(member) and not is_paused(member.pid)
 
 
 def _check_running(member: MemberProcess) -> MemberProcess:
-    """Raises ClusterError if the member has ended."""
+    """Raises ClusterError if the member has exited."""
     if not is_running(member):
         raise ClusterError(f"member {member.name} is not running")
     return member

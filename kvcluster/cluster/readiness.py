@@ -1,4 +1,4 @@
-"""Waits until member processes are ready, and reports why one is not."""
+"""Readiness checks for member processes, with the reason when one fails to start."""
 
 from __future__ import annotations
 
@@ -13,35 +13,35 @@ from kvcluster.cluster.state import ClusterError, MemberProcess
 from kvcluster.cluster.status import ASK_S, client_tls
 from kvcluster.configuration.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
-CALL_S = 0.01
-"""Pause between two calls to a member that is starting."""
+PROBE_INTERVAL_S = 0.01
+"""The poll interval for a member that is starting."""
 
 
 class PortTaken(ClusterError):
-    """Another program took a port after it was checked and before the member opened it."""
+    """Another process took a port after it was checked and before the member opened it."""
 
 
 def failure_of(process: MemberProcess, what: str) -> ClusterError:
-    """The error for a problem with a member or the proxy, with the end of its log."""
+    """The error for a problem with a member or the proxy, with the tail of its log."""
     try:
         lines = Path(process.log).read_text(errors="replace").splitlines()[-5:]
     except OSError:
         lines = []
-    said = "".join(f"\n  {line}" for line in lines)
+    details = "".join(f"\n  {line}" for line in lines)
     cls = PortTaken if any("in use" in line for line in lines) else ClusterError
     name = "the proxy between the members" if process.name == "proxy" else f"member {process.name}"
-    return cls(f"{name} {what}{':' if said else ''}{said}")
+    return cls(f"{name} {what}{':' if details else ''}{details}")
 
 
 async def wait_ready(
-    members: Sequence[MemberProcess], limit_s: float, wait_ended: Callable[[str], Awaitable[int]]
+    members: Sequence[MemberProcess], limit_s: float, wait_exited: Callable[[str], Awaitable[int]]
 ) -> None:
-    """Returns when all members answer. Asks them in parallel, and checks meanwhile that their processes run.
+    """Waits until all members are healthy. Polls them in parallel, and checks that their processes are running.
 
-    wait_ended: returns the exit code of an ended member, by its name. Raises ClusterError with the end of a member's log if
-    it ends or does not answer in time; PortTaken if it found its port in use.
+    `wait_exited(name)` returns a member's exit code. Raises ClusterError with the tail of the log if a member exits or
+    times out, and PortTaken if its port was in use.
     """
     problems: dict[str, str] = {}
     asking = {asyncio.ensure_future(_until_ready(member, problems)): member for member in members}
@@ -50,21 +50,21 @@ async def wait_ready(
             while waiting := [task for task in asking if not task.done()]:
                 for member in members:
                     if not is_running(member):
-                        raise failure_of(member, f"ended with exit code {await wait_ended(member.name)}")
+                        raise failure_of(member, f"exited with code {await wait_exited(member.name)}")
                 await asyncio.wait(waiting, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
     except TimeoutError:
         late = [member for task, member in asking.items() if not task.done()]
         names = ", ".join(member.name for member in late)
-        said = problems.get(late[0].name, "no connection")
+        details = problems.get(late[0].name, "no connection")
         if late[0].flags.get("client-cert-auth") == "true":
-            said += "; with --client-cert-auth the certificate in --cert-file must be valid for clients, too"
-        raise failure_of(late[0], f"not ready within {limit_s:g} s (waiting for {names}; {said})") from None
+            details += "; with --client-cert-auth the certificate in --cert-file must be valid for clients, too"
+        raise failure_of(late[0], f"not ready within {limit_s:g} s (waiting for {names}; {details})") from None
     finally:
-        await end_tasks(asking)
+        await cancel_tasks(asking)
 
 
 async def _until_ready(member: MemberProcess, problems: dict[str, str]) -> None:
-    """Returns when the member answers a linearizable read, so knows a leader: the check of `etcdctl endpoint health`. Learners
+    """Returns when the member serves a linearizable read, so knows a leader: the check of `etcdctl endpoint health`. Learners
     reject such reads, and only have to know the leader.
 
     problems: gets the last error, by the member's name.
@@ -81,21 +81,21 @@ async def _until_ready(member: MemberProcess, problems: dict[str, str]) -> None:
                 return
         except (OSError, KvClusterError) as error:
             problems[member.name] = str(error) or type(error).__name__
-            await asyncio.sleep(CALL_S)
+            await asyncio.sleep(PROBE_INTERVAL_S)
 
 
 async def until_following(member: MemberProcess) -> None:
-    """Returns when the member knows a leader. Learners answer no linearizable reads."""
+    """Returns when the member knows a leader. Learners serve no linearizable reads."""
     await _until_serving(member)
     async with await connect(member.client_url, tls=client_tls(member.flags)) as client:
         while True:
             if (await client.status()).leader:
                 return
-            await asyncio.sleep(CALL_S)
+            await asyncio.sleep(PROBE_INTERVAL_S)
 
 
 async def _until_serving(member: MemberProcess) -> None:
-    """Returns when the member accepts connections. Asks often, where `connect` would retry after a growing pause."""
+    """Returns when the member accepts connections. Polls quickly, whereas `connect` would back off."""
     path, address = find_socket_path(member.client_url), urlsplit(member.client_url)
     while True:
         try:
@@ -106,4 +106,4 @@ async def _until_serving(member: MemberProcess) -> None:
             writer.close()
             return
         except OSError:
-            await asyncio.sleep(CALL_S)
+            await asyncio.sleep(PROBE_INTERVAL_S)

@@ -1,9 +1,9 @@
 """Replaces a lost member: removes it, adds a learner at its address, and promotes the learner once it has caught up.
 
     remove_member_at ──▶ add_learner ──▶ the caller starts the process ──▶ promote
-    if the leader changes or an answer is lost, the call is repeated
+    if the leader changes or a response is lost, the call is retried
 
-Every function repeats its call until it succeeds; limit the time with asyncio.timeout.
+Every function retries its call until it succeeds; limit the time with asyncio.timeout.
 """
 
 from __future__ import annotations
@@ -19,27 +19,27 @@ from kvcluster.errors import (
     TooManyLearnersError,
 )
 
-PAUSE_S = 0.03
+BACKOFF_S = 0.03
 
 
-async def find_seat(client: UnaryCalls, peer_url: str) -> int | None:
+async def find_member_id(client: UnaryCalls, peer_url: str) -> int | None:
     """The id of the member with that peer URL."""
     while True:
         try:
-            return next((seat.id for seat in await client.members() if peer_url in seat.peer_urls), None)
+            return next((member.id for member in await client.members() if peer_url in member.peer_urls), None)
         except KvClusterError:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(BACKOFF_S)
 
 
 async def remove_member_at(client: UnaryCalls, peer_url: str) -> None:
     """Removes the member with that peer URL, if there is one."""
-    while (id := await find_seat(client, peer_url)) is not None:
+    while (id := await find_member_id(client, peer_url)) is not None:
         try:
             await client.member_remove(id)
         except MemberNotFoundError:
             return
         except KvClusterError:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(BACKOFF_S)
 
 
 async def add_learner(client: UnaryCalls, peer_url: str) -> int:
@@ -47,13 +47,13 @@ async def add_learner(client: UnaryCalls, peer_url: str) -> int:
     while True:
         try:
             return (await client.member_add([peer_url], is_learner=True)).id
-        except PeerUrlExistsError:  # an earlier call succeeded, and its answer was lost
-            if (id := await find_seat(client, peer_url)) is not None:
+        except PeerUrlExistsError:  # an earlier call succeeded, and its response was lost
+            if (id := await find_member_id(client, peer_url)) is not None:
                 return id
         except TooManyLearnersError:
             raise
         except KvClusterError:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(BACKOFF_S)
 
 
 async def promote(client: UnaryCalls, id: int) -> None:
@@ -65,4 +65,4 @@ async def promote(client: UnaryCalls, id: int) -> None:
         except MemberNotLearnerError:
             return
         except KvClusterError:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(BACKOFF_S)

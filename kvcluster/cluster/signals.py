@@ -1,4 +1,4 @@
-"""Sends signals to the processes in a state directory, which need not be children of this program, and waits for their end."""
+"""Signals and terminates the processes of a state directory, which need not be children of this process."""
 
 from __future__ import annotations
 
@@ -20,36 +20,36 @@ def is_running(process: MemberProcess) -> bool:
 
 
 def send(process: MemberProcess, number: signal.Signals) -> None:
-    """Does nothing if the process has ended. Raises ClusterError if it belongs to another user."""
+    """Does nothing if the process has exited. Raises ClusterError if it belongs to another user."""
     try:
         if is_running(process):
             os.kill(process.pid, number)
     except ProcessLookupError:
-        pass  # it has ended meanwhile
+        pass  # it has exited meanwhile
     except PermissionError as cause:
         raise ClusterError(f"pid {process.pid} of {process.name} belongs to another user") from cause
 
 
-async def end_processes(processes: Sequence[MemberProcess], grace_s: float = GRACE_S) -> None:
-    """Ends the processes, paused ones too: with SIGTERM, and after grace_s with SIGKILL. Raises ClusterError if one is left."""
+async def terminate_processes(processes: Sequence[MemberProcess], grace_s: float = GRACE_S) -> None:
+    """Sends SIGTERM, also to paused processes, and SIGKILL after grace_s. Raises ClusterError if one survives."""
     for process in processes:
         send(process, signal.SIGTERM)
         send(process, signal.SIGCONT)
-    if not await _wait_ended(processes, grace_s):
+    if not await _wait_exited(processes, grace_s):
         await kill_processes(processes)
 
 
 async def kill_processes(processes: Sequence[MemberProcess]) -> None:
-    """Ends the processes with SIGKILL. Raises ClusterError if one is left."""
+    """Kills the processes with SIGKILL. Raises ClusterError if one survives."""
     for process in processes:
         send(process, signal.SIGKILL)
-    if not await _wait_ended(processes, KILLED_S):
+    if not await _wait_exited(processes, KILLED_S):
         left = ", ".join(str(process.pid) for process in processes if is_running(process))
-        raise ClusterError(f"pid {left} cannot be ended")
+        raise ClusterError(f"pid {left} cannot be terminated")
 
 
-async def _wait_ended(processes: Sequence[MemberProcess], limit_s: float) -> bool:
-    """Whether all have ended within that time. It has to poll, because only the parent of a process is notified of its end."""
+async def _wait_exited(processes: Sequence[MemberProcess], limit_s: float) -> bool:
+    """Returns whether all have exited within that time. It polls, because only the parent is notified of an exit."""
     deadline_s = time.monotonic() + limit_s
     while any(map(is_running, processes)):
         if time.monotonic() > deadline_s:
@@ -58,15 +58,15 @@ async def _wait_ended(processes: Sequence[MemberProcess], limit_s: float) -> boo
     return True
 
 
-async def end_cluster(directory: StateDir, grace_s: float = GRACE_S) -> int:
-    """Ends the processes of a cluster that another program started. Returns how many members were still running.
+async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S) -> int:
+    """Terminates a cluster that another process started. Returns how many members were still running.
 
-    grace_s: time for an orderly end. Raises ClusterError if there is no cluster, or if a process cannot be ended.
+    `grace_s` is the grace period. Raises ClusterError if there is no cluster, or if a process cannot be terminated.
     """
     living = [member for member in directory.check_members() if is_running(member)]
     proxy = directory.proxy()
-    await end_processes(living, grace_s)
-    if proxy is not None:  # after the members: a leader hands the leadership over through it
+    await terminate_processes(living, grace_s)
+    if proxy is not None:  # after the members: a leader transfers leadership through it
         await kill_processes([proxy])
     directory.clear()
     return len(living)

@@ -1,15 +1,15 @@
-"""Snapshots of an AsyncCluster: a test goes back to an earlier state in milliseconds, without starting anything anew."""
+"""Snapshot and restore for an AsyncCluster, so that a test can roll back its state in milliseconds."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
-from kvcluster.cluster.faults import Electing
+from kvcluster.cluster.faults import HasLeader
 from kvcluster.cluster.local_members import LocalMembers
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError
 from kvcluster.member import convert_backup
-from kvcluster.process.gc_tuning import Collector
+from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 
 MAX_FROZEN_BYTES = 64 << 20
@@ -19,14 +19,19 @@ collected when the replaced ones take about MAX_FROZEN_BYTES: the size of their 
 
 
 class Snapshots:
-    """clients: the embedded clients, whose watches end at a `restore`. collector: None if nothing is frozen."""
+    """Saves and restores the state of a cluster.
+
+    Args:
+        clients: The embedded clients, whose watches fail on `restore`.
+        collector: The GC tuner, or None if no objects are frozen.
+    """
 
     def __init__(
         self,
-        cluster: Electing[int],
+        cluster: HasLeader[int],
         members: LocalMembers,
         clients: Collection[EmbeddedClient],
-        collector: Collector | None,
+        collector: GcTuner | None,
     ) -> None:
         self._cluster = cluster
         self._members = members
@@ -36,18 +41,23 @@ class Snapshots:
         self._first: Snapshot | None = None
 
     async def create(self) -> Snapshot:
-        """The whole state, for `restore`: keys, history, revision, leases, users."""
+        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
         leader = self._members[await self._cluster.wait_leader()]
         leader.running.member.log.snapshot_now()
         return leader.storage.snapshot()
 
     async def restore(self, snapshot: Snapshot) -> None:
-        """Goes back to the state of a snapshot, on all members, and starts those that were stopped; every fault ends.
+        """Restores a snapshot on all members, starts stopped members, and reverts all faults.
 
-        Watches of clients without sockets end with CompactedError. Other clients lose their connection; a watch that they resume
-        starts at a revision that does not exist yet, so open watches anew.
+        Watches of embedded clients fail with CompactedError. Other clients lose their connection, and would resume
+        their watches at a future revision, so open new watches.
 
-        Raises WrongLoopError; ValueError if the cluster was stopped.
+        Args:
+            snapshot: An earlier snapshot of this cluster.
+
+        Raises:
+            WrongLoopError: It was called from another event loop.
+            ValueError: The cluster was stopped.
         """
         self._members.check_loop()
         for member in self._members.all:
@@ -81,7 +91,7 @@ class Snapshots:
         await self.restore((await self.create())._replace(data=data))
 
     async def reset(self) -> None:
-        """Goes back to the state after the start: an empty store."""
+        """Restores the baseline: by default, the empty store after the start."""
         assert self._first is not None, "the cluster is not started"
         await self.restore(self._first)
 

@@ -1,10 +1,10 @@
-"""The state directory of a cluster that runs in the background: cluster.json (its processes), peer-secret, links.json, and the logs.
+"""The state directory of a background cluster: its PIDs (cluster.json), peer secret, link faults and logs.
 
-    free --claim--> starting (contains the starting program's pid) --write--> running (contains the members) --clear--> free
+    free --claim--> starting (contains the starter's PID) --write--> running (contains the members) --clear--> free
 
-The directory belongs to one cluster at a time: cluster.json is created exclusively, and `claim` fails while a process named in it
-runs. A process is identified by its pid AND its start time, because another program may get the same pid later. Commands that run
-at the same time change cluster.json one after the other (`locked`).
+The directory belongs to one cluster at a time: cluster.json is created exclusively, and `claim` fails while a process
+listed in it is running. A process is identified by its PID and its start time, because PIDs are reused. A file lock
+(`locked`) serializes concurrent commands.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from kvcluster.process.private_dir import drafts_of, keep_private, write_private
 
 SECRET_BYTES = 32
 LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log", "proxy.log", "apiserver.log")
-"""Patterns of the logs that clusters write. The directory may contain logs of other programs."""
+"""Patterns of the logs that clusters write. The directory may contain logs of other applications."""
 
 
 class ClusterError(KvClusterError):
-    """The cluster cannot be started, found or ended; the text says what to do."""
+    """The cluster cannot be started, found or stopped. The message says what to do."""
 
 
 class MemberProcess(NamedTuple):
@@ -53,7 +53,7 @@ def default_state_dir() -> Path:
 
 
 class StateDir:
-    """The directory of one cluster. up, down: the commands that start and end such a cluster, for error messages."""
+    """The state directory of one cluster. `up` and `down` are the commands that error messages suggest."""
 
     def __init__(self, path: Path, up: str = "kvcluster up", down: str = "kvcluster down") -> None:
         self.path = path
@@ -72,7 +72,7 @@ class StateDir:
     def claim(self) -> MemberProcess | None:
         """Claims the directory for a new cluster. Raises ClusterError while another cluster runs in it.
 
-        Returns the proxy of a cluster whose members have all ended, if it still runs. The caller ends it.
+        Returns the proxy of a cluster whose members have all exited, if it still runs. The caller kills it.
         """
         try:
             keep_private(self.path)
@@ -102,11 +102,11 @@ class StateDir:
                         living.append(proxy)
                 if living:
                     pids = ", ".join(f"{member.name} pid {member.pid}" for member in living)
-                    raise ClusterError(f"a cluster is running already ({pids}); end it with: {self._down}") from None
+                    raise ClusterError(f"a cluster is running already ({pids}); stop it with: {self._down}") from None
                 starter, started = self.starter()
                 if starter and starter != os.getpid() and is_alive(starter, started):
                     raise ClusterError(f"a cluster is being started by pid {starter}") from None
-                self._file.unlink(missing_ok=True)  # left over from a cluster that has ended
+                self._file.unlink(missing_ok=True)  # left over from a cluster that has exited
         raise ClusterError(f"state directory {self.path}: another command is using it")
 
     def _check_unused(self) -> None:
@@ -116,7 +116,7 @@ class StateDir:
                 raise ClusterError(f"{path} exists and belongs to no cluster; move it, or name another --state-dir")
 
     def starter(self) -> tuple[int, str]:
-        """pid and start time of the program that is starting a cluster here; pid 0 if there is none."""
+        """pid and start time of the process that is starting a cluster here; pid 0 if there is none."""
         state = self._read()
         return int(state.get("starting", 0)), str(state.get("started", ""))
 
@@ -132,7 +132,7 @@ class StateDir:
         return state
 
     def members(self) -> list[MemberProcess]:
-        """The members in cluster.json; empty if there is no cluster. Raises ClusterError for a damaged file."""
+        """The members in cluster.json; empty if there is no cluster. Raises ClusterError for a corrupt file."""
         try:
             members = [MemberProcess(**row) for row in self._read().get("members", [])]
         except TypeError:
@@ -193,7 +193,7 @@ class StateDir:
 
 @contextmanager
 def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
-    """Holds the lock of a directory. waits: False raises BlockingIOError if another program holds it."""
+    """Holds the lock of a directory. waits: False raises BlockingIOError if another process holds it."""
     if not HAS_FLOCK:
         raise ClusterError("a cluster of processes needs a Unix system; use `Cluster` or `kvcluster serve`")
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
@@ -206,7 +206,7 @@ def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
 
 def is_alive(pid: int, started: str) -> bool:
     """Whether the process with this pid and start time runs. A zombie does not."""
-    now = start_of(pid)  # first, because it is also empty for a process that has just ended
+    now = start_of(pid)  # first, because it is also empty for a process that has just exited
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -217,7 +217,7 @@ def is_alive(pid: int, started: str) -> bool:
 
 
 def start_of(pid: int) -> str:
-    """A process's start time as the system counts it; "zombie" if it has ended, "" if there is no /proc."""
+    """A process's start time as the system counts it; "zombie" if it has exited, "" if there is no /proc."""
     fields = _fields_of(pid)
     return "" if not fields else "zombie" if fields[0] in "ZX" else fields[19]
 

@@ -1,4 +1,4 @@
-"""Asks the members of a cluster for their status, and says how clients connect to them."""
+"""Member status for `kvcluster status`, and the connection settings for clients."""
 
 from __future__ import annotations
 
@@ -24,10 +24,13 @@ _ADVICE = {
 
 
 class MemberStatus(NamedTuple):
-    """One row of `kvcluster status`. The numbers are 0 if the member does not answer.
+    """One row of `kvcluster status`. The numbers are 0 if the member does not respond.
 
-    state: leader, follower, learner, no leader, no answer, paused or ended. lag: how many log entries it has not applied yet that
-    another member has committed. alarms: NOSPACE, CORRUPT. error: also why the process has ended, if its log says so.
+    Attributes:
+        state: leader, follower, learner, no leader, no response, paused or exited.
+        lag: The number of log entries that are committed on some member but not yet applied on this one.
+        alarms: The active alarms: NOSPACE, CORRUPT.
+        error: The member's errors, or why its process exited, if the log says so.
     """
 
     name: str
@@ -67,40 +70,40 @@ async def cluster_status(directory: StateDir) -> list[MemberStatus]:
     return with_lags(await asyncio.gather(*(_ask(member) for member in directory.check_members())))
 
 
-def with_lags(answers: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:
-    """answers: the status of each member, and the index of the last entry that it has applied."""
-    newest = max(row.index for row, _ in answers)
-    return [row._replace(lag=max(newest - applied, 0)) if row.id else row for row, applied in answers]
+def with_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:
+    """Fills in each member's lag. `responses` holds each status with the member's applied index."""
+    newest = max(row.index for row, _ in responses)
+    return [row._replace(lag=max(newest - applied, 0)) if row.id else row for row, applied in responses]
 
 
 async def _ask(member: MemberProcess) -> tuple[MemberStatus, int]:
-    silent = MemberStatus(member.name, member.pid, member.client_url, True, "no answer")
+    base = MemberStatus(member.name, member.pid, member.client_url, True, "no response")
     if not is_running(member):
-        return silent._replace(alive=False, state="ended", error=_last_words(member) or "the process has ended"), 0
+        return base._replace(alive=False, state="exited", error=_fatal_error(member) or "the process has exited"), 0
     if is_paused(member.pid):
-        return silent._replace(state="paused", error="the process is paused"), 0
-    return await _ask_at([member.client_url], client_tls(member.flags), silent)
+        return base._replace(state="paused", error="the process is paused"), 0
+    return await _ask_at([member.client_url], client_tls(member.flags), base)
 
 
 async def client_status(client: Client, tls: TlsConfig = TlsConfig()) -> list[MemberStatus]:
     """Asks each member that a client of the cluster knows for its status, at the URLs that it advertises. pid is 0."""
     rows = [
-        (member.client_urls, MemberStatus(member.name, 0, ",".join(member.client_urls), True, "no answer"))
+        (member.client_urls, MemberStatus(member.name, 0, ",".join(member.client_urls), True, "no response"))
         for member in sorted(await client.members(), key=lambda member: member.name)
     ]
-    return with_lags(await asyncio.gather(*(_ask_at(urls, tls, silent) for urls, silent in rows)))
+    return with_lags(await asyncio.gather(*(_ask_at(urls, tls, base) for urls, base in rows)))
 
 
-async def _ask_at(urls: Sequence[str], tls: TlsConfig, silent: MemberStatus) -> tuple[MemberStatus, int]:
+async def _ask_at(urls: Sequence[str], tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
     try:
         async with await connect(urls, timeout_s=ASK_S, tls=tls) as client:
-            return await ask_status(client, silent)
+            return await ask_status(client, base)
     except (OSError, KvClusterError) as error:
-        return silent._replace(error=str(error) or "no answer"), 0
+        return base._replace(error=str(error) or "no response"), 0
 
 
-def _last_words(member: MemberProcess) -> str:
-    """The error that ended a member: the last line of its log, if cli/running.py has written it."""
+def _fatal_error(member: MemberProcess) -> str:
+    """Returns the fatal error of a member: the last line of its log, if cli/running.py wrote it."""
     try:
         *_, last = Path(member.log).read_text(errors="replace").splitlines()
     except (OSError, ValueError):
@@ -108,12 +111,12 @@ def _last_words(member: MemberProcess) -> str:
     return last.removeprefix("kvcluster: ") if last.startswith("kvcluster: ") else ""
 
 
-async def ask_status(client: UnaryCalls, silent: MemberStatus) -> tuple[MemberStatus, int]:
-    """The status of a member, and the index of the last entry that it has applied. silent: what is known without an answer."""
+async def ask_status(client: UnaryCalls, base: MemberStatus) -> tuple[MemberStatus, int]:
+    """Returns a member's status and applied index. `base` holds the fields that are known without a response."""
     status = await client.status()
     is_leader = status.leader == status.member_id
     errors = [error for error in status.errors if not _ALARM.fullmatch(error)]
-    row = silent._replace(
+    row = base._replace(
         state="learner" if status.is_learner else "leader" if is_leader else "follower" if status.leader else "no leader",
         id=status.member_id, is_leader=is_leader, leader=status.leader, term=status.raft_term, index=status.raft_index,
         revision=status.revision, db_size_bytes=status.db_size_bytes,

@@ -1,8 +1,8 @@
-"""An etcd for tests and scripts: members in a thread of this process, usable from every thread and event loop.
+"""Cluster: an in-process etcd for tests and scripts, usable from any thread or event loop.
 
     with Cluster(members=3) as etcd:             # or `async with`
         etcd.url                                 # http://127.0.0.1:PORT, for any etcd client
-        etcd.put("greeting", "hello")            # short forms, for a test's preparations and checks
+        etcd.put("greeting", "hello")            # shortcuts for a test's setup and assertions
         etcd.partition("m0", "m1,m2")
         etcd.advance(seconds=10)                 # leases expire
 
@@ -13,20 +13,26 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvcluster.cluster import short_forms
+from kvcluster.cluster import shortcuts
 from kvcluster.cluster.aio import AsyncCluster, LocalFaults
 from kvcluster.cluster.snapshots import Snapshots
 from kvcluster.configuration.arguments import with_arguments_of
-from kvcluster.process.loop_thread import AwaitableFrontEnd, LoopThread, SyncFacade, blocking
+from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 
 class Cluster(SyncFacade[AsyncCluster]):
-    """An etcd in a thread. `with` or `async with` starts and stops it. It can be started once.
+    """An in-process etcd cluster in a background thread. `with` or `async with` starts and stops it.
 
-    Arguments of several methods:
+    Use it as the etcd of a test or script: any etcd client can connect to `url`. It can be started only once. Methods
+    block, and take a member as its number (from 0) or its name, such as "m0".
 
-    member   a number from 0, or a name such as "m0"
+    Example:
+
+        with Cluster(members=3) as etcd:
+            etcd.put("greeting", "hello")
+            etcd.lose_leader()
+            assert etcd.get("greeting") == "hello"
     """
 
     @with_arguments_of(AsyncCluster)
@@ -38,12 +44,12 @@ class Cluster(SyncFacade[AsyncCluster]):
 
     @property
     def urls(self) -> list[str]:
-        """The URL of each member, for etcd clients."""
+        """The client URL of each member."""
         return self._inner.urls
 
     @property
     def url(self) -> str:
-        """The URL of the first member."""
+        """The client URL of the first member."""
         self._check_started()
         return self.urls[0]
 
@@ -82,17 +88,17 @@ class Cluster(SyncFacade[AsyncCluster]):
     reset = blocking(Snapshots.reset, of="snapshots")
     advance = blocking(VirtualClock.advance, of="clock")
 
-    # -- short forms, for preparations and checks ---------------------------------------------------------------------
+    # -- shortcuts for setup and assertions --------------------------------------------------------------------------
 
-    put = blocking(short_forms.put)
-    get = blocking(short_forms.get)
-    keys = blocking(short_forms.keys)
+    put = blocking(shortcuts.put)
+    get = blocking(shortcuts.get)
+    keys = blocking(shortcuts.keys)
 
     @property
     def aio(self) -> AwaitableCluster:
-        """The same methods for coroutines: `await etcd.aio.lose_leader(…)` leaves the caller's event loop free."""
+        """The same methods as coroutines. `await etcd.aio.lose_leader()` does not block the caller's event loop."""
         return AwaitableCluster(self)
 
 
-class AwaitableCluster(AwaitableFrontEnd, Cluster):
+class AwaitableCluster(AsyncFacade, Cluster):
     """A Cluster whose methods are coroutines."""

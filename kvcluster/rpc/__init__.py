@@ -1,12 +1,15 @@
-"""Implements etcd's gRPC services on top of a member, without sockets: request bytes in, response bytes out.
+"""etcd's gRPC services on top of a member, independent of the transport: request bytes in, response bytes out.
 
 methods                          the method table that transports serve
 authorizer, tokens, passwords    authentication and authorization of calls
 recipe                           coroutines without an event loop, for lock and election
-quota, fair                      limits of stored bytes, and of work per turn
+quota, fair                      the storage quota, and fair queuing of large requests
 status                           maps errors to gRPC codes
 
-The services: kv, range_stream, watch, lease, cluster, maintenance, downgrade, auth, lock, election, health, reflection.
+The services: kv, range_stream, watch, lease, cluster, maintenance, snapshot, downgrade, auth, lock, election, health,
+reflection.
+
+Upstream: server/etcdserver/api/v3rpc.
 """
 
 from kvcluster.rpc.methods import GRPC_OVERHEAD_BYTES, AuthOptions, RpcServices

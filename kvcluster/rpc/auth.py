@@ -1,4 +1,4 @@
-"""The Auth service: users, roles, permissions, and tokens in exchange for passwords.
+"""The Auth service: users, roles, permissions, and tokens in exchange for passwords (upstream: v3rpc/auth.go).
 
 Changes go through the log, but passwords do not: they are hashed or compared first, on threads (`offload`), because bcrypt is
 slow on purpose. Reads wait for a read barrier.
@@ -14,10 +14,10 @@ from functools import partial
 from typing import Any, Final
 
 from kvcluster import pb
-from kvcluster.auth import Identity
+from kvcluster.auth import AuthInfo
 from kvcluster.errors import AuthFailedError, EtcdError, InvalidAuthTokenError, PermissionDeniedError
 from kvcluster.member import Applied, Member, ops
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import UnaryHandler, decoding
 from kvcluster.rpc.passwords import Offload, PasswordWork, check_length, check_password, hash_password, unknown_hash
 from kvcluster.rpc.status import status_of
@@ -39,14 +39,14 @@ _CHANGES: Final[dict[str, tuple[Any, int]]] = {
 
 
 class AuthService:
-    """See the module. bcrypt_cost: etcd's --bcrypt-cost."""
+    """The handlers of the Auth RPCs. `bcrypt_cost` is etcd's --bcrypt-cost."""
 
     __slots__ = ("_member", "_auth", "_authorizer", "_tokens", "_bcrypt_cost", "_password_work")
 
     def __init__(
         self,
         member: Member,
-        authorizer: Authorizer,
+        authorizer: RpcAuthorizer,
         tokens: SimpleTokens | JwtTokens,
         *,
         bcrypt_cost: int,
@@ -67,13 +67,13 @@ class AuthService:
                 for name, (message, op) in _CHANGES.items()
             },
             "Authenticate": decoding(self._member, pb.AuthenticateRequest, self._authenticate),
-            "AuthStatus": self._look(pb.AuthStatusRequest, self._need_admin, self._status),
+            "AuthStatus": self._read_handler(pb.AuthStatusRequest, self._need_admin, self._status),
             "UserAdd": decoding(self._member, pb.AuthUserAddRequest, self._user_add),
             "UserChangePassword": decoding(self._member, pb.AuthUserChangePasswordRequest, self._change_password),
-            "UserGet": self._look(pb.AuthUserGetRequest, self._need_that_user, self._user_get),
-            "UserList": self._look(pb.AuthUserListRequest, self._need_admin, self._user_list),
-            "RoleGet": self._look(pb.AuthRoleGetRequest, self._need_that_role, self._role_get),
-            "RoleList": self._look(pb.AuthRoleListRequest, self._need_admin, self._role_list),
+            "UserGet": self._read_handler(pb.AuthUserGetRequest, self._need_that_user, self._user_get),
+            "UserList": self._read_handler(pb.AuthUserListRequest, self._need_admin, self._user_list),
+            "RoleGet": self._read_handler(pb.AuthRoleGetRequest, self._need_that_role, self._role_get),
+            "RoleList": self._read_handler(pb.AuthRoleListRequest, self._need_admin, self._role_list),
         }
         return {f"/etcdserverpb.Auth/{name}".encode(): handler for name, handler in handlers.items()}
 
@@ -122,7 +122,7 @@ class AuthService:
                 raise error
             hashed = self._auth.password_hash(request.name)
         except AuthFailedError:
-            # There is no such user. The response must take as long as for a wrong password, so that nobody can tell.
+            # There is no such user. The response must take as long as for a wrong password, against user enumeration.
             hashed = unknown_hash(self._bcrypt_cost)
         except EtcdError as rejection:
             call.fail(*status_of(rejection))
@@ -143,11 +143,11 @@ class AuthService:
         tokens = self._tokens
         if isinstance(tokens, JwtTokens):
             token = tokens.sign(name, revision)
-            if token is None:  # etcd's text: this member can only verify tokens
+            if token is None:  # etcd's message: this member can only verify tokens
                 call.fail(*status_of(InvalidAuthTokenError()))
             else:
                 body = pb.AuthenticateResponse(token=token).SerializeToString()
-                self._authorizer.answer(call, Applied(self._member.store.revision, body))
+                self._authorizer.respond(call, Applied(self._member.store.revision, body))
             return
         prefix = tokens.new_prefix()
         entry = pb.AuthenticateRequest(name=name, password=prefix)
@@ -155,40 +155,42 @@ class AuthService:
         def done(applied: Applied) -> None:
             if applied.error is None:
                 applied.body = pb.AuthenticateResponse(token=tokens.complete(prefix)).SerializeToString()
-            self._authorizer.answer(call, applied)
+            self._authorizer.respond(call, applied)
 
         self._member.propose(ops.AUTHENTICATE, entry.SerializeToString(), done, entry)
 
     # ---- reads ----
 
-    def _look(self, message: Any, need: Callable[[Identity, Any], None], look: Callable[[Any], bytes]) -> UnaryHandler:
-        """Builds a handler that waits for a barrier and replies with look(request), if need(user, request) does not raise."""
+    def _read_handler(
+        self, message: Any, need: Callable[[AuthInfo, Any], None], read: Callable[[Any], bytes]
+    ) -> UnaryHandler:
+        """Builds a handler that waits for a barrier and replies with read(request), if need(user, request) does not raise."""
 
-        def answer(call: ServiceCall, request: Any, error: EtcdError | None) -> None:
+        def respond(call: ServiceCall, request: Any, error: EtcdError | None) -> None:
             try:
                 if error is not None:
                     raise error
                 if self._auth.is_enabled:
                     need(self._authorizer.who(call), request)
-                body = look(request)
+                body = read(request)
             except EtcdError as rejection:
                 call.fail(*status_of(rejection))
                 return
             call.reply(self._member.header(self._member.store.revision), body)
 
         def handle(call: ServiceCall, request: Any) -> None:
-            self._member.read_barrier(lambda error: answer(call, request, error))
+            self._member.read_barrier(lambda error: respond(call, request, error))
 
         return decoding(self._member, message, handle)
 
-    def _need_admin(self, who: Identity, request: Any) -> None:
+    def _need_admin(self, who: AuthInfo, request: Any) -> None:
         self._auth.check_admin(who)
 
-    def _need_that_user(self, who: Identity, request: pb.AuthUserGetRequest) -> None:
+    def _need_that_user(self, who: AuthInfo, request: pb.AuthUserGetRequest) -> None:
         if who.user != request.name or not who.user:
             self._auth.check_admin(who)
 
-    def _need_that_role(self, who: Identity, request: pb.AuthRoleGetRequest) -> None:
+    def _need_that_role(self, who: AuthInfo, request: pb.AuthRoleGetRequest) -> None:
         try:
             self._auth.check_admin(who)
         except PermissionDeniedError:

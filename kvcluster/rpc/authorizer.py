@@ -13,14 +13,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from kvcluster.auth import NOBODY, SYSTEM, Identity
+from kvcluster.auth import NOBODY, SYSTEM, AuthInfo
 from kvcluster.errors import EtcdError, InvalidAuthTokenError
 from kvcluster.member import Applied, Member
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.tokens import Tokens
 from kvcluster.wire import ServiceCall
 
-GATEWAY_MARK: Final = "grpcgateway-accept"
+GATEWAY_METADATA_KEY: Final = "grpcgateway-accept"
 """Metadata of calls from the JSON gateway. In etcd they show the gateway's certificate, not that of the client."""
 
 
@@ -37,9 +37,13 @@ def _text(value: str | bytes) -> str:
     return value if isinstance(value, str) else value.decode("latin-1")
 
 
-class Authorizer:
-    """See the module. use_common_name: the name in a client certificate is the user (etcd: --client-cert-auth). trusts_callers:
-    calls without credentials come from the server itself."""
+class RpcAuthorizer:
+    """Resolves the user of a call and checks permissions.
+
+    Args:
+        use_common_name: The Common Name of a client certificate is the user (etcd's --client-cert-auth).
+        trusts_callers: Calls without credentials come from the server itself.
+    """
 
     __slots__ = ("auth", "_member", "_tokens", "_use_common_name", "_unnamed")
 
@@ -52,7 +56,7 @@ class Authorizer:
         self._use_common_name = use_common_name
         self._unnamed = SYSTEM if trusts_callers else NOBODY
 
-    def who(self, call: ServiceCall) -> Identity:
+    def who(self, call: ServiceCall) -> AuthInfo:
         """The user of a call. Raises InvalidAuthTokenError."""
         token = token_of(call)
         if token is not None:
@@ -60,11 +64,11 @@ class Authorizer:
             if found is None:
                 raise InvalidAuthTokenError
             return found
-        if self._use_common_name and call.common_name and GATEWAY_MARK not in call.metadata:
-            return Identity(call.common_name, self.auth.revision)
+        if self._use_common_name and call.common_name and GATEWAY_METADATA_KEY not in call.metadata:
+            return AuthInfo(call.common_name, self.auth.revision)
         return self._unnamed
 
-    def resolve(self, call: ServiceCall, then: Callable[[Identity], object]) -> None:
+    def resolve(self, call: ServiceCall, then: Callable[[AuthInfo], object]) -> None:
         """Calls then(user), at once or when this member has the token; if the token is invalid, the call fails. `then` is not
         called if the call ends first."""
         token = token_of(call)
@@ -73,7 +77,7 @@ class Authorizer:
         else:
             self._resolve(call, then, None)
 
-    def _resolve(self, call: ServiceCall, then: Callable[[Identity], object], error: EtcdError | None) -> None:
+    def _resolve(self, call: ServiceCall, then: Callable[[AuthInfo], object], error: EtcdError | None) -> None:
         try:
             if error is not None:
                 raise error
@@ -94,21 +98,21 @@ class Authorizer:
 
     def change(self, call: ServiceCall, op: int, payload: bytes, parsed: Any = None) -> None:
         """Proposes a change with the user of the call, and replies when it is applied."""
-        self.propose(call, op, payload, lambda applied: self.answer(call, applied), parsed)
+        self.propose(call, op, payload, lambda applied: self.respond(call, applied), parsed)
 
-    def answer(self, call: ServiceCall, applied: Applied) -> None:
+    def respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
             call.reply(self._member.header(applied.revision), applied.body)
         else:
             call.fail(*status_of(applied.error))
 
-    def check(self, call: ServiceCall, check: Callable[[Identity], None], then: Callable[[], object]) -> None:
+    def check(self, call: ServiceCall, check: Callable[[AuthInfo], None], then: Callable[[], object]) -> None:
         """Calls then() if `check` accepts the user, or without authentication; otherwise the call fails with its error."""
         if not self.auth.is_enabled:
             then()
             return
 
-        def checked(who: Identity) -> None:
+        def checked(who: AuthInfo) -> None:
             try:
                 check(who)
             except EtcdError as error:
@@ -118,7 +122,9 @@ class Authorizer:
 
         self.resolve(call, checked)
 
-    def guard(self, check: Callable[[Authorizer, Identity], None], handler: Callable[..., None]) -> Callable[..., None]:
+    def guard(
+        self, check: Callable[[RpcAuthorizer, AuthInfo], None], handler: Callable[..., None]
+    ) -> Callable[..., None]:
         """Wraps a unary handler so that it runs only for users whom `check` accepts."""
 
         def guarded(call: ServiceCall, payload: bytes) -> None:
@@ -127,9 +133,9 @@ class Authorizer:
         return guarded
 
 
-def need_user(authorizer: Authorizer, who: Identity) -> None:
+def need_user(authorizer: RpcAuthorizer, who: AuthInfo) -> None:
     authorizer.auth.check_authenticated(who)
 
 
-def need_admin(authorizer: Authorizer, who: Identity) -> None:
+def need_admin(authorizer: RpcAuthorizer, who: AuthInfo) -> None:
     authorizer.auth.check_admin(who)

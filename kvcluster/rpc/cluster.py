@@ -1,4 +1,6 @@
-"""The Cluster service: lists, adds, removes, updates and promotes members. Its response headers have no revision, as in etcd.
+"""The Cluster service: lists, adds, removes, updates and promotes members (upstream: v3rpc/member.go).
+
+As in etcd, its response headers have no revision.
 
 A change is checked after a read barrier, built by kvcluster/member/membership.py, and proposed. If another change was applied
 first, it is checked again.
@@ -12,7 +14,7 @@ from typing import Any, Final
 
 from kvcluster import pb
 from kvcluster.errors import EtcdError, MembershipConflictError
-from kvcluster.member import Applied, LeaseAnswer, Member, MembershipChange, member_id, membership
+from kvcluster.member import Applied, LeaseResponse, Member, MembershipChange, member_id, membership
 from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
@@ -21,8 +23,13 @@ MAX_ATTEMPTS: Final = 10
 
 
 class ClusterService:
-    """up_s: for how many seconds this member has been connected to another one, 0 if it is not; used to check that a change keeps
-    a working quorum. is_strict: etcd's --strict-reconfig-check; otherwise all members count as started and connected."""
+    """The handlers of the Cluster RPCs.
+
+    Args:
+        up_s: Returns for how many seconds a peer has been connected, or 0. It is used to check that a change keeps a
+            working quorum.
+        is_strict: etcd's --strict-reconfig-check. Without it, all members count as started and connected.
+    """
 
     __slots__ = ("_member", "_is_up", "_is_healthy", "_is_strict", "_max_learners")
 
@@ -121,23 +128,23 @@ class ClusterService:
         """Asks the leader, because only it knows whether the learner has caught up."""
         member = self._member
 
-        def answered(answer: LeaseAnswer | EtcdError) -> None:
-            if isinstance(answer, EtcdError):
-                call.fail(*status_of(answer))
+        def on_result(result: LeaseResponse | EtcdError) -> None:
+            if isinstance(result, EtcdError):
+                call.fail(*status_of(result))
                 return
-            is_in_sync = answer.ttl_s == 1
+            is_in_sync = result.ttl_s == 1
             self._change(
                 call,
                 lambda: membership.promote(member.membership, self._names(), request.ID, is_in_sync),
                 lambda: self._members(pb.MemberPromoteResponse),
             )
 
-        member.leader_requests.is_in_sync(request.ID, answered)
+        member.leader_requests.is_in_sync(request.ID, on_result)
 
     def _change(
         self, call: ServiceCall, change: Callable[[], MembershipChange], response: Callable[[], Any], attempt: int = 1
     ) -> None:
-        def looked(error: EtcdError | None) -> None:
+        def after_barrier(error: EtcdError | None) -> None:
             try:
                 if error is not None:
                     raise error
@@ -155,4 +162,4 @@ class ClusterService:
             else:
                 call.fail(*status_of(applied.error))
 
-        self._member.read_barrier(looked)
+        self._member.read_barrier(after_barrier)

@@ -1,4 +1,4 @@
-"""Decodes requests; invalid ones end the call with the error that grpc-go returns."""
+"""Decodes requests; a malformed one fails the call with the error that grpc-go returns."""
 
 from __future__ import annotations
 

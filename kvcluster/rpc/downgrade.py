@@ -60,10 +60,10 @@ class DowngradeHandler:
             call.fail(*status_of(rejection))
             return
         if wanted is None:
-            self._answer(call, Applied(member.store.revision))
+            self._respond(call, Applied(member.store.revision))
         else:
             payload = pb.DowngradeRequest(action=request.action, version=wanted).SerializeToString()
-            member.propose(ops.DOWNGRADE, payload, lambda applied: self._answer(call, applied))
+            member.propose(ops.DOWNGRADE, payload, lambda applied: self._respond(call, applied))
 
     def _wanted(self, request: pb.DowngradeRequest, target: str) -> str | None:
         """The target to store, "" to clear it, or None to change nothing."""
@@ -80,7 +80,7 @@ class DowngradeHandler:
             case _:
                 raise UnknownMethodError
 
-    def _answer(self, call: ServiceCall, applied: Applied) -> None:
+    def _respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
             body = pb.DowngradeResponse(version=CLUSTER_VERSION).SerializeToString()
             call.reply(self._member.header(applied.revision), body)

@@ -1,4 +1,4 @@
-"""The Election service: the election of clientv3/concurrency, run by the server (etcd: server/etcdserver/api/v3election).
+"""The Election service: server-side leader election (upstream: server/etcdserver/api/v3election).
 
 Candidates queue like waiters for a lock. The owner of the oldest key leads, and the key's value is what the leader proclaims.
 """
@@ -11,7 +11,7 @@ from kvcluster import pb
 from kvcluster.member import Member, ops
 from kvcluster.rpc.decoding import decode
 from kvcluster.rpc.lock import create_if_missing, oldest, own_key, prefix_of
-from kvcluster.rpc.recipe import RecipeError, Recipes, Session
+from kvcluster.rpc.recipe import RecipeError, Recipes, RecipeSession
 from kvcluster.wire import ServiceCall
 
 NO_LEADER: Final = "election: no leader"
@@ -39,7 +39,7 @@ class ElectionService:
 
     # ---- candidates ----
 
-    async def campaign(self, session: Session, request: pb.CampaignRequest) -> None:
+    async def campaign(self, session: RecipeSession, request: pb.CampaignRequest) -> None:
         """Replies when the candidate has become the leader."""
         await session.use_lease(request.lease)
         key = own_key(request.name, session.lease)
@@ -59,21 +59,21 @@ class ElectionService:
             raise
         session.call.reply(self._member.header(revision), pb.CampaignResponse(leader=leader).SerializeToString())
 
-    async def _put(self, session: Session, leader: pb.LeaderKey, value: bytes) -> int:
+    async def _put(self, session: RecipeSession, leader: pb.LeaderKey, value: bytes) -> int:
         put = pb.RequestOp(request_put=pb.PutRequest(key=leader.key, value=value, lease=session.lease))
         response = await session.txn(_if_still(leader, put))
         if not response.succeeded:
             raise RecipeError(NOT_LEADER)
         return int(response.header.revision)
 
-    async def proclaim(self, session: Session, request: pb.ProclaimRequest) -> None:
+    async def proclaim(self, session: RecipeSession, request: pb.ProclaimRequest) -> None:
         """Replaces the leader's value."""
         _check_leader_key(request)
         await session.use_lease(request.leader.lease)
         revision = await self._put(session, request.leader, request.value)
         session.call.reply(self._member.header(revision))
 
-    async def resign(self, session: Session, request: pb.ResignRequest) -> None:
+    async def resign(self, session: RecipeSession, request: pb.ResignRequest) -> None:
         """Gives up the leadership or the candidacy. Succeeds even if the candidate has lost it already."""
         _check_leader_key(request)
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=request.leader.key))
@@ -82,14 +82,14 @@ class ElectionService:
 
     # ---- observers ----
 
-    async def leader(self, session: Session, request: pb.LeaderRequest) -> None:
+    async def leader(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
         found = await session.range(oldest(*prefix_of(request.name)))
         if not found.kvs:
             raise RecipeError(NO_LEADER)
         response = pb.LeaderResponse(kv=found.kvs[0])
         session.call.reply(self._member.header(found.header.revision), response.SerializeToString())
 
-    async def observe(self, session: Session, request: pb.LeaderRequest) -> None:
+    async def observe(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
         """Streams each leader and each value that it proclaims, from now on."""
         prefix, end = prefix_of(request.name)
         while True:
@@ -99,7 +99,7 @@ class ElectionService:
             else:
                 kv = await self._first_put(session, prefix, end, found.header.revision)
                 revision = kv.mod_revision
-            await self._tell(session, kv, revision)
+            await self._send_leader(session, kv, revision)
             queue = session.events(kv.key, b"", revision + 1)
             try:
                 leads = True
@@ -109,11 +109,11 @@ class ElectionService:
                         leads = event.type != pb.Event.DELETE
                         if not leads:
                             break
-                        await self._tell(session, event.kv, event.kv.mod_revision)
+                        await self._send_leader(session, event.kv, event.kv.mod_revision)
             finally:
                 queue.close()
 
-    async def _first_put(self, session: Session, prefix: bytes, end: bytes, revision: int) -> Any:
+    async def _first_put(self, session: RecipeSession, prefix: bytes, end: bytes, revision: int) -> Any:
         queue = session.events(prefix, end, revision + 1)
         try:
             while True:
@@ -124,7 +124,7 @@ class ElectionService:
         finally:
             queue.close()
 
-    async def _tell(self, session: Session, kv: Any, revision: int) -> None:
+    async def _send_leader(self, session: RecipeSession, kv: Any, revision: int) -> None:
         await session.room()
         response = pb.LeaderResponse(kv=kv)
         session.call.send(self._member.header(revision), response.SerializeToString())

@@ -6,7 +6,7 @@ from kvcluster.encoding.varints import read_varint
 
 
 def split_events(events: bytes, max_bytes: int) -> list[bytes]:
-    """Splits concatenated events (each: tag 11, length, Event) into parts of at most `max_bytes`, but of at least one event."""
+    """Splits concatenated events (each: tag 11, length, Event) into fragments of up to `max_bytes`, but at least one event."""
     parts: list[bytes] = []
     begin = at = 0
     while at < len(events):

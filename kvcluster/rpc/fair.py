@@ -1,4 +1,4 @@
-"""Limits the work for large requests in each turn of the event loop, and shares it fairly between clients.
+"""Fair queuing of expensive requests: a work budget per event loop turn, shared fairly between clients.
 
 A request of fifty bytes may read the whole store, and one packet may contain a thousand of them. So requests that may be large
 run here:
@@ -6,9 +6,9 @@ run here:
     run(call, work, cost) ──budget left──▶ work()
                           └─none left────▶ waits ──step, once per turn──▶ work(), unless the call has ended
 
-Work is counted in bytes and keys, never in time. The client comes first that will have received the least work when its next
-request is done (fair queueing), so a small request overtakes the large ones of all other clients. Every PATIENT_TURNS turns, the
-one that has waited longest comes first, because new clients with small requests may never stop coming. A single request is never
+Work is counted in bytes and keys, never in time. The next client served is the one with the lowest total cost after its next
+request (fair queuing), so a small request overtakes the large ones of all other clients. Every PATIENT_TURNS turns, the
+one that has waited longest comes first, so that new clients with small requests cannot starve it. A single request is never
 divided: a turn takes as long as the budget and its largest request.
 """
 
@@ -35,7 +35,7 @@ PATIENT_TURNS: Final = 16
 KEY_COST: Final = 64
 """Cost of each key that is read, whether or not it is in the response."""
 MAX_REMEMBERED: Final = 1000
-"""Limit of clients without waiting requests that are remembered; beyond it, those that no longer matter are forgotten."""
+"""The maximum number of idle clients whose cost is tracked. Beyond it, irrelevant entries are evicted."""
 
 Work = Callable[[], object]
 """Replies to the call, and reports its cost to `spend`."""

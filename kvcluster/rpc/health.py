@@ -9,7 +9,7 @@ from typing import Final
 
 from kvcluster import pb
 from kvcluster.rpc.decoding import decode
-from kvcluster.wire import SERVER_STREAM, UNARY, Method, ServiceCall, codes
+from kvcluster.wire import SERVER_STREAM, UNARY, RpcMethod, ServiceCall, codes
 
 SERVING: Final = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVING).SerializeToString()
 SERVICE_UNKNOWN: Final = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVICE_UNKNOWN).SerializeToString()
@@ -44,6 +44,6 @@ class WatchHealth:
 
 
 HEALTH_METHODS: Final = {
-    b"/grpc.health.v1.Health/Check": Method(UNARY, check),
-    b"/grpc.health.v1.Health/Watch": Method(SERVER_STREAM, WatchHealth),
+    b"/grpc.health.v1.Health/Check": RpcMethod(UNARY, check),
+    b"/grpc.health.v1.Health/Watch": RpcMethod(SERVER_STREAM, WatchHealth),
 }

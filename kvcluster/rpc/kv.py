@@ -1,4 +1,4 @@
-"""The KV service: Range, Put, DeleteRange, Txn, Compact.
+"""The KV service: Range, Put, DeleteRange, Txn, Compact (upstream: v3rpc/key.go).
 
 A response consists of the member's header for the revision and the body that kvcluster.apply encoded. Writes go through the log;
 reads wait for a read barrier, unless the client asks for a serializable one.
@@ -12,7 +12,7 @@ from time import perf_counter
 from typing import Any, Final
 
 from kvcluster import pb
-from kvcluster.auth import Identity
+from kvcluster.auth import AuthInfo
 from kvcluster.errors import EtcdError
 from kvcluster.member import (
     Applied,
@@ -31,12 +31,12 @@ from kvcluster.member import (
     parse_range,
     parse_txn,
 )
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode_unary
 from kvcluster.rpc.fair import KEY_COST, FairQueue
 from kvcluster.rpc.quota import PUT_COST_BYTES, Quota, put_cost, txn_cost
 from kvcluster.rpc.status import status_of
-from kvcluster.timing.histogram import READ_LIMITS_S, Durations
+from kvcluster.timing.histogram import READ_LIMITS_S, Histogram
 from kvcluster.wire import ServiceCall
 
 SMALL_BYTES: Final = 4096
@@ -44,13 +44,12 @@ SMALL_BYTES: Final = 4096
 
 
 class KvService:
-    """See the module. max_txn_ops: etcd's --max-txn-ops. range_times: durations of the reads that may take long, which are those
-    of more than one key."""
+    """The handlers of the KV RPCs. `max_txn_ops` is etcd's --max-txn-ops; `range_times` records multi-key reads."""
 
     __slots__ = ("range_times", "_member", "_auth", "_authorizer", "_max_txn_ops", "_quota", "_large")
 
     def __init__(
-        self, member: Member, authorizer: Authorizer, max_txn_ops: int, quota: Quota, large: FairQueue
+        self, member: Member, authorizer: RpcAuthorizer, max_txn_ops: int, quota: Quota, large: FairQueue
     ) -> None:
         """large: the queue for range reads and for transactions that contain them."""
         self._member = member
@@ -59,9 +58,9 @@ class KvService:
         self._max_txn_ops = max_txn_ops
         self._quota = quota
         self._large = large
-        self.range_times = Durations(READ_LIMITS_S)
+        self.range_times = Histogram(READ_LIMITS_S)
 
-    def _answer(self, call: ServiceCall, applied: Applied) -> None:
+    def _respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
             size = len(applied.body)
             if size > SMALL_BYTES:
@@ -72,9 +71,9 @@ class KvService:
 
     def _propose(self, call: ServiceCall, op: int, payload: bytes, request: Any) -> None:
         if self._auth.is_enabled:
-            self._authorizer.propose(call, op, payload, partial(self._answer, call), request)
-        else:  # as the authorizer does, with a call less
-            self._member.propose(op, payload, partial(self._answer, call), request)
+            self._authorizer.propose(call, op, payload, partial(self._respond, call), request)
+        else:  # as the authorizer does, with one call fewer
+            self._member.propose(op, payload, partial(self._respond, call), request)
 
     def put(self, call: ServiceCall, payload: bytes) -> None:
         request = decode_unary(parse_put, payload, call, self._member)
@@ -92,8 +91,8 @@ class KvService:
             return
         if self._auth.is_enabled:
             self._propose(call, ops.PUT, payload, request)
-        else:  # as the authorizer does, with a call less
-            self._member.propose(ops.PUT, payload, partial(self._answer, call), request)
+        else:  # as the authorizer does, with one call fewer
+            self._member.propose(ops.PUT, payload, partial(self._respond, call), request)
 
     def delete_range(self, call: ServiceCall, payload: bytes) -> None:
         request = decode_unary(pb.DeleteRangeRequest.FromString, payload, call, self._member)
@@ -119,9 +118,9 @@ class KvService:
         auth = self._auth
         check = (lambda who: auth.check_range(who, request.key, request.range_end)) if auth.is_enabled else None
         cost = partial(self._range_cost, request) if request.range_end else None
-        self._read(call, partial(self._answer_range, call, request), request.serializable, check, cost)
+        self._read(call, partial(self._respond_range, call, request), request.serializable, check, cost)
 
-    def _answer_range(self, call: ServiceCall, request: KeyRead | pb.RangeRequest) -> None:
+    def _respond_range(self, call: ServiceCall, request: KeyRead | pb.RangeRequest) -> None:
         begun_s = perf_counter()
         try:
             revision, pieces = self._member.applier.range_pieces(request)
@@ -162,41 +161,42 @@ class KvService:
     def _read(
         self,
         call: ServiceCall,
-        answer: Callable[[], object],
+        respond: Callable[[], object],
         serializable: bool,
-        check: Callable[[Identity], None] | None,
+        check: Callable[[AuthInfo], None] | None,
         cost: Callable[[], int] | None = None,
     ) -> None:
-        """answer: reads and replies. check: authorizes the user, at the moment of the read. cost: estimates that of a read which
-        may be large."""
+        """Runs a read. `respond` reads and replies, `check` authorizes at the time of the read, and `cost` estimates a
+        large one.
+        """
         if check is not None:
-            answer = partial(self._authorizer.check, call, check, answer)
+            respond = partial(self._authorizer.check, call, check, respond)
         if serializable:
-            self._begin_read(call, answer, cost, None)
+            self._begin_read(call, respond, cost, None)
         else:
-            self._member.read_barrier(partial(self._begin_read, call, answer, cost))
+            self._member.read_barrier(partial(self._begin_read, call, respond, cost))
 
     def _begin_read(
-        self, call: ServiceCall, answer: Callable[[], object], cost: Callable[[], int] | None, error: EtcdError | None
+        self, call: ServiceCall, respond: Callable[[], object], cost: Callable[[], int] | None, error: EtcdError | None
     ) -> None:
-        """Answers now, or when it is the turn of this client. error: that of the barrier."""
+        """Responds now, or when it is this client's turn. `error` is that of the read barrier."""
         if error is not None:
             call.fail(*status_of(error))
         elif cost is not None or self._large.left <= 0:
-            self._large.run(call, answer, cost or (lambda: KEY_COST))
+            self._large.run(call, respond, cost or (lambda: KEY_COST))
         else:
-            answer()
+            respond()
 
     def _read_txn(self, call: ServiceCall, plan: TxnPlan) -> None:
         state = self._member.applier.state
         check = (lambda who: check_txn_access(state, who, plan)) if self._auth.is_enabled else None
 
-        def answer() -> None:
+        def respond() -> None:
             applied = self._member.applier.read_txn(plan)
             self._large.spend(self._txn_cost(plan))
-            self._answer(call, applied)
+            self._respond(call, applied)
 
-        self._read(call, answer, is_serializable(plan), check, lambda: self._txn_cost(plan))
+        self._read(call, respond, is_serializable(plan), check, lambda: self._txn_cost(plan))
 
     def txn(self, call: ServiceCall, payload: bytes) -> None:
         plan = decode_unary(parse_txn, payload, call, self._member)
@@ -234,8 +234,8 @@ class KvService:
 
         def done(applied: Applied) -> None:
             if applied.error is None and request.physical:
-                self._member.when_compacted(lambda freed: self._answer(call, freed))
+                self._member.when_compacted(lambda freed: self._respond(call, freed))
             else:
-                self._answer(call, applied)
+                self._respond(call, applied)
 
         self._authorizer.propose(call, ops.COMPACT, payload, done, request)

@@ -10,13 +10,13 @@ from google.protobuf.message import DecodeError
 from kvcluster import pb
 from kvcluster.errors import NotSupportedForLearnerError
 from kvcluster.rpc.status import status_of
-from kvcluster.wire import UNARY, Method, ServiceCall
+from kvcluster.wire import UNARY, RpcMethod, ServiceCall
 
 _ALLOWED: Final = (b"/etcdserverpb.Maintenance/Status", b"/etcdserverpb.Maintenance/Snapshot", b"/grpc.")
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 
 
-def restrict(methods: Mapping[bytes, Method]) -> dict[bytes, Method]:
+def restrict(methods: Mapping[bytes, RpcMethod]) -> dict[bytes, RpcMethod]:
     """The method table of a learner."""
     return {path: method if path.startswith(_ALLOWED) else _rejected(path, method) for path, method in methods.items()}
 
@@ -33,7 +33,7 @@ class _Rejected:
     def on_drain(self) -> None: ...
 
 
-def _rejected(path: bytes, method: Method) -> Method:
+def _rejected(path: bytes, method: RpcMethod) -> RpcMethod:
     status = status_of(NotSupportedForLearnerError())
 
     def unary(call: ServiceCall, payload: bytes) -> None:
@@ -46,7 +46,7 @@ def _rejected(path: bytes, method: Method) -> Method:
         call.finish(*status)
         return _Rejected()
 
-    return Method(method.kind, unary if method.kind == UNARY else stream)
+    return RpcMethod(method.kind, unary if method.kind == UNARY else stream)
 
 
 def _is_serializable(payload: bytes) -> bool:

@@ -1,4 +1,4 @@
-"""The Lease service: grant, revoke, keep-alive, time to live, and the list of leases."""
+"""The Lease service: grant, revoke, keep-alive, time to live, and the list of leases (upstream: v3rpc/lease.go)."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from functools import partial
 
 from kvcluster import pb
-from kvcluster.auth import Identity
+from kvcluster.auth import AuthInfo
 from kvcluster.errors import EtcdError, NoLeaderError, TooManyRequestsError
-from kvcluster.member import LeaseAnswer, Member, check_lease_keys, ops
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.member import LeaseResponse, Member, check_lease_keys, ops
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode, decode_unary, lacks_leader
 from kvcluster.rpc.quota import LEASE_COST_BYTES, Quota
 from kvcluster.rpc.status import status_of
@@ -20,7 +20,7 @@ from kvcluster.wire import ServiceCall
 class LeaseService:
     __slots__ = ("_member", "_authorizer", "_quota", "_needing_leader")
 
-    def __init__(self, member: Member, authorizer: Authorizer, quota: Quota) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, quota: Quota) -> None:
         self._member = member
         self._authorizer = authorizer
         self._quota = quota
@@ -64,13 +64,13 @@ class LeaseService:
             stream.end(NoLeaderError())
 
     def time_to_live(self, call: ServiceCall, request: pb.LeaseTimeToLiveRequest) -> None:
-        def answered(answer: LeaseAnswer | EtcdError) -> None:
-            if isinstance(answer, EtcdError):
-                call.fail(*status_of(answer))
+        def on_result(result: LeaseResponse | EtcdError) -> None:
+            if isinstance(result, EtcdError):
+                call.fail(*status_of(result))
                 return
-            keys = answer.keys if request.keys else ()
+            keys = result.keys if request.keys else ()
             response = pb.LeaseTimeToLiveResponse(
-                ID=request.ID, TTL=answer.ttl_s, grantedTTL=answer.granted_ttl_s, keys=keys
+                ID=request.ID, TTL=result.ttl_s, grantedTTL=result.granted_ttl_s, keys=keys
             )
             body = response.SerializeToString()
             # Checked now, because the leader may know of keys that were attached a moment ago.
@@ -84,10 +84,10 @@ class LeaseService:
         authorizer.check(
             call,
             authorizer.auth.check_authenticated,
-            lambda: self._member.leader_requests.time_to_live(request.ID, answered),
+            lambda: self._member.leader_requests.time_to_live(request.ID, on_result),
         )
 
-    def _check_readable(self, who: Identity, keys: Iterable[bytes]) -> None:
+    def _check_readable(self, who: AuthInfo, keys: Iterable[bytes]) -> None:
         """The keys of a lease are shown only to users who may read them."""
         for key in keys:
             self._authorizer.auth.check_range(who, key)
@@ -96,7 +96,7 @@ class LeaseService:
         """Lists the leases that this member knows, in the order in which they expire."""
         self._authorizer.check(call, self._check_all_readable, lambda: self._list(call))
 
-    def _check_all_readable(self, who: Identity) -> None:
+    def _check_all_readable(self, who: AuthInfo) -> None:
         self._authorizer.auth.check_authenticated(who)
         for lease in self._member.lessor.leases():
             self._check_readable(who, lease.keys)
@@ -109,16 +109,16 @@ class LeaseService:
 
 class KeepAliveStream:
     """Replies to each request in order. Renewals are asked for at once, without waiting for earlier ones: a client renews all its
-    leases on one stream, and an answer from the leader may take as long as a write.
+    leases on one stream, and a response from the leader may take as long as a write.
 
-    The header is taken before the renewal, so that a successful response never has a revision at or after the lease's end. More
+    The header is taken before the renewal, so a successful response never has a revision at or after the lease's expiry. More
     requests without a response than the member's `max_pending_requests` end the stream.
     """
 
     __slots__ = ("_call", "_member", "_authorizer", "_group", "_renewals", "_is_half_closed")
 
     def __init__(
-        self, call: ServiceCall, member: Member, authorizer: Authorizer, group: dict[KeepAliveStream, None]
+        self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, group: dict[KeepAliveStream, None]
     ) -> None:
         """group: streams that require a leader; the stream removes itself when it ends."""
         self._call = call
@@ -126,7 +126,7 @@ class KeepAliveStream:
         self._authorizer = authorizer
         self._group = group
         self._renewals: deque[_Renewal] = deque()
-        """Those without a response, in the order of the requests."""
+        """Renewals without a response yet, in request order."""
         self._is_half_closed = False
 
     def on_message(self, payload: bytes) -> None:
@@ -147,14 +147,14 @@ class KeepAliveStream:
                 self._authorizer.auth.check_authenticated(who)
                 check_lease_keys(self._member.applier.state, who, request.ID)
             except EtcdError as error:
-                self._answered(renewal, error)
+                self._on_result(renewal, error)
                 return
-        self._member.leader_requests.renew(request.ID, partial(self._answered, renewal))
+        self._member.leader_requests.renew(request.ID, partial(self._on_result, renewal))
 
-    def _answered(self, renewal: _Renewal, answer: LeaseAnswer | EtcdError) -> None:
-        renewal.answer = answer
+    def _on_result(self, renewal: _Renewal, result: LeaseResponse | EtcdError) -> None:
+        renewal.result = result
         renewals = self._renewals
-        while renewals and (first := renewals[0].answer) is not None:
+        while renewals and (first := renewals[0].result) is not None:
             if isinstance(first, EtcdError):
                 self.end(first)
                 return
@@ -187,9 +187,9 @@ class KeepAliveStream:
 class _Renewal:
     """One request on a stream. header: of its response."""
 
-    __slots__ = ("lease", "header", "answer")
+    __slots__ = ("lease", "header", "result")
 
     def __init__(self, lease: int, header: bytes) -> None:
         self.lease = lease
         self.header = header
-        self.answer: LeaseAnswer | EtcdError | None = None
+        self.result: LeaseResponse | EtcdError | None = None

@@ -1,4 +1,4 @@
-"""The Lock service: the mutex of clientv3/concurrency, run by the server (etcd: server/etcdserver/api/v3lock).
+"""The Lock service: the mutex of clientv3/concurrency, run server-side (upstream: server/etcdserver/api/v3lock).
 
 A client that wants the lock puts its own key, name/lease in hexadecimal, and holds the lock when no older key with that name
 exists. So clients queue in the order of create revisions, and each waits for the previous one.
@@ -10,7 +10,7 @@ from typing import Final
 
 from kvcluster import pb
 from kvcluster.member import Member, ops
-from kvcluster.rpc.recipe import RecipeError, Session
+from kvcluster.rpc.recipe import RecipeError, RecipeSession
 
 SESSION_EXPIRED: Final = "mutex: session is expired"
 
@@ -48,7 +48,7 @@ class LockService:
     def __init__(self, member: Member) -> None:
         self._member = member
 
-    async def lock(self, session: Session, request: pb.LockRequest) -> None:
+    async def lock(self, session: RecipeSession, request: pb.LockRequest) -> None:
         """Replies when the client holds the lock. The returned key exists as long as its lease, and proves that it is held."""
         await session.use_lease(request.lease)
         key = own_key(request.name, session.lease)
@@ -67,7 +67,7 @@ class LockService:
             revision = await self._wait(session, key, prefix, end, own_revision)
         session.call.reply(self._member.header(revision), pb.LockResponse(key=key).SerializeToString())
 
-    async def _wait(self, session: Session, key: bytes, prefix: bytes, end: bytes, own_revision: int) -> int:
+    async def _wait(self, session: RecipeSession, key: bytes, prefix: bytes, end: bytes, own_revision: int) -> int:
         """Waits for the lock and returns the revision at which it is held. If it fails, the key is removed from the queue."""
         try:
             await session.wait_deleted(prefix, end, own_revision - 1)
@@ -79,7 +79,7 @@ class LockService:
             raise RecipeError(SESSION_EXPIRED)
         return int(found.header.revision)
 
-    async def unlock(self, session: Session, request: pb.UnlockRequest) -> None:
+    async def unlock(self, session: RecipeSession, request: pb.UnlockRequest) -> None:
         """Deletes the key. Succeeds even if it does not exist."""
         response = await session.delete(request.key)
         session.call.reply(self._member.header(response.header.revision))

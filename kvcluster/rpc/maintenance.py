@@ -1,11 +1,14 @@
-"""The Maintenance service without Snapshot and Downgrade: Status, Alarm, Hash, HashKV, MoveLeader and Defragment."""
+"""The Maintenance service: Status, Alarm, Hash, HashKV, MoveLeader, Defragment (upstream: v3rpc/maintenance.go).
+
+Snapshot and Downgrade have their own modules.
+"""
 
 from __future__ import annotations
 
 from kvcluster import pb
 from kvcluster.errors import EtcdError, NoLeaderError
 from kvcluster.member import Member, alarms_body, ops
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.version import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.wire import ServiceCall, codes
@@ -14,7 +17,7 @@ from kvcluster.wire import ServiceCall, codes
 class MaintenanceService:
     __slots__ = ("_member", "_authorizer", "_quota_bytes")
 
-    def __init__(self, member: Member, authorizer: Authorizer, quota_bytes: int) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, quota_bytes: int) -> None:
         self._member = member
         self._authorizer = authorizer
         self._quota_bytes = quota_bytes
@@ -72,7 +75,7 @@ class MaintenanceService:
                 call,
                 self._authorizer.auth.check_admin,
                 lambda: member.propose(
-                    ops.ALARM, payload, lambda applied: self._authorizer.answer(call, applied), request
+                    ops.ALARM, payload, lambda applied: self._authorizer.respond(call, applied), request
                 ),
             )
 

@@ -11,10 +11,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from kvcluster import pb
-from kvcluster.auth import Identity
+from kvcluster.auth import AuthInfo
 from kvcluster.member import Member
 from kvcluster.rpc.auth import AuthService
-from kvcluster.rpc.authorizer import Authorizer, need_admin, need_user
+from kvcluster.rpc.authorizer import RpcAuthorizer, need_admin, need_user
 from kvcluster.rpc.cluster import ClusterService
 from kvcluster.rpc.decoding import UnaryHandler, decoding
 from kvcluster.rpc.downgrade import DowngradeHandler
@@ -34,7 +34,7 @@ from kvcluster.rpc.reflection import REFLECTION_METHODS
 from kvcluster.rpc.snapshot import SnapshotStream
 from kvcluster.rpc.tokens import DEFAULT_TTL_S, build_tokens
 from kvcluster.rpc.watch import WatchService
-from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, Method
+from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, RpcMethod
 
 MAX_TXN_OPS: Final = 128
 PROGRESS_INTERVAL_S: Final = 600.0
@@ -53,7 +53,7 @@ class AuthOptions(NamedTuple):
     use_common_name: bool = False
 
 
-_GUARDS: Final[dict[bytes, Callable[[Authorizer, Identity], None]]] = {
+_GUARDS: Final[dict[bytes, Callable[[RpcAuthorizer, AuthInfo], None]]] = {
     b"/etcdserverpb.Cluster/MemberAdd": need_admin,
     b"/etcdserverpb.Cluster/MemberRemove": need_admin,
     b"/etcdserverpb.Cluster/MemberUpdate": need_admin,
@@ -96,7 +96,7 @@ class RpcServices:
         """Raises ConfigError for invalid token keys."""
         self.quota_bytes = quota_bytes
         self._tokens = build_tokens(member, auth.token, auth.token_ttl_s)
-        authorizer = Authorizer(
+        authorizer = RpcAuthorizer(
             member, self._tokens, use_common_name=auth.use_common_name, trusts_callers=trusts_callers
         )
         self._quota = Quota(member, authorizer, quota_bytes)
@@ -160,13 +160,13 @@ class RpcServices:
             b"/etcdserverpb.Maintenance/Snapshot": lambda call: SnapshotStream(call, member, authorizer),
             b"/v3electionpb.Election/Observe": lambda call: ObserveStream(call, election, self._recipes),
         }
-        self.methods: dict[bytes, Method] = {
+        self.methods: dict[bytes, RpcMethod] = {
             **HEALTH_METHODS,
             **REFLECTION_METHODS,
-            **{path: Method(UNARY, handler) for path, handler in handlers.items()},
-            **{path: Method(SERVER_STREAM, handler) for path, handler in streams.items()},
-            b"/etcdserverpb.Watch/Watch": Method(BIDI, self.watch.watch),
-            b"/etcdserverpb.Lease/LeaseKeepAlive": Method(BIDI, lease.keep_alive),
+            **{path: RpcMethod(UNARY, handler) for path, handler in handlers.items()},
+            **{path: RpcMethod(SERVER_STREAM, handler) for path, handler in streams.items()},
+            b"/etcdserverpb.Watch/Watch": RpcMethod(BIDI, self.watch.watch),
+            b"/etcdserverpb.Lease/LeaseKeepAlive": RpcMethod(BIDI, lease.keep_alive),
         }
         """Path → method."""
         self._member = member

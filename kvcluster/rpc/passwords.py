@@ -1,4 +1,4 @@
-"""Hashes and checks passwords with bcrypt. Hashes have etcd's format: base64 of bcrypt's text.
+"""Hashes and checks passwords with bcrypt. Hashes have etcd's format: base64 of bcrypt's hash string.
 
 bcrypt is slow on purpose, so clients could use it to overload the server. It runs on a few threads; clients take turns, each has
 at most one thread, and calls that have ended are skipped.
@@ -24,7 +24,7 @@ DEFAULT_COST: Final = 10
 MAX_PASSWORD_BYTES: Final = 72
 """bcrypt ignores the rest of a longer password."""
 
-MAX_AT_ONCE: Final = 2
+MAX_CONCURRENT: Final = 2
 """Number of threads that hash or compare."""
 MAX_WAITING: Final = 1000
 """Limit of waiting calls of one client."""
@@ -40,7 +40,7 @@ def run_inline(work: Callable[[], Any], then: Callable[[Callable[[], Any]], obje
 
 
 def check_length(password: str) -> None:
-    """Raises PasswordTooLongError for a new password that bcrypt would cut (etcd 3.5.1 accepts it)."""
+    """Raises PasswordTooLongError for a new password that bcrypt would truncate (etcd 3.5.1 accepts it)."""
     if len(password.encode()) > MAX_PASSWORD_BYTES:
         raise PasswordTooLongError
 
@@ -91,7 +91,7 @@ class PasswordWork:
         self._next()
 
     def _next(self) -> None:
-        while len(self._running) < MAX_AT_ONCE:
+        while len(self._running) < MAX_CONCURRENT:
             client = next((client for client in self._waiting if client not in self._running), None)
             if client is None:
                 return

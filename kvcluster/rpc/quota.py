@@ -1,4 +1,4 @@
-"""Enforces --quota-backend-bytes: rejects writes that would exceed it or do not fit on the disk, and activates the NOSPACE alarm.
+"""The storage quota (--quota-backend-bytes): rejects writes that exceed it or the disk, and raises the NOSPACE alarm.
 
 As in etcd each member checks this before a request enters the log, so requests in flight may exceed the limit slightly. Those
 that come through members with a higher limit or none activate the alarm once they are applied. The alarm stays active until an
@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from kvcluster.errors import NoSpaceError
 from kvcluster.member import Member, PutFields, TxnPlan, check_access, txn_plan
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
@@ -24,7 +24,9 @@ PARTS: Final = 8
 
 
 class Quota:
-    """limit_bytes: 0 for no limit. Writers subtract the highest possible cost from `allowance_bytes`, and calculate the real cost
+    """Checks writes against `limit_bytes` (0: no limit).
+
+    Writers subtract the highest possible cost from `allowance_bytes`, and calculate the real cost
     only when the allowance is used up:
 
         quota.allowance_bytes -= highest_cost
@@ -36,7 +38,7 @@ class Quota:
 
     __slots__ = ("allowance_bytes", "_authorizer", "_limit_bytes", "_member", "_put_count")
 
-    def __init__(self, member: Member, authorizer: Authorizer, limit_bytes: int) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, limit_bytes: int) -> None:
         self.allowance_bytes = 0 if limit_bytes else UNLIMITED_BYTES
         self._authorizer = authorizer
         self._limit_bytes = limit_bytes

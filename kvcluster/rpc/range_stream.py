@@ -1,4 +1,4 @@
-"""KV.RangeStream (etcd 3.7): a Range response in chunks, all of one revision, so that a large one is never in memory as a whole.
+"""KV.RangeStream (etcd 3.7): streams a Range response in chunks at one revision, with bounded memory.
 
     barrier ─▶ fix the revision ─▶ chunk, chunk, …  while the client's buffer has room ─▶ header, more, count ─▶ end
 
@@ -13,7 +13,7 @@ from typing import Final
 from kvcluster import pb
 from kvcluster.errors import EtcdError, NoLeaderError
 from kvcluster.member import Member, check_range, has_filters
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode, lacks_leader
 from kvcluster.rpc.fair import KEY_COST, FairQueue
 from kvcluster.rpc.status import status_of
@@ -26,7 +26,7 @@ MAX_KEYS: Final = 10_000
 class RangeStream:
     """One stream (wire's StreamHandler)."""
 
-    def __init__(self, call: ServiceCall, member: Member, authorizer: Authorizer, large: FairQueue) -> None:
+    def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, large: FairQueue) -> None:
         self._call = call
         self._member = member
         self._authorizer = authorizer
@@ -141,7 +141,7 @@ class RangeStream:
 
 
 def _rejection(request: pb.RangeRequest) -> str:
-    """etcd's error text for requests that cannot be streamed."""
+    """etcd's error message for requests that cannot be streamed."""
     if request.sort_target != pb.RangeRequest.KEY or request.sort_order == pb.RangeRequest.DESCEND:
         return "RangeStream does not support custom sort orders"
     if has_filters(request):

@@ -4,7 +4,7 @@ A recipe is a coroutine that awaits steps: a transaction, a barrier, a new lease
 operation of the member, whose callback resumes the coroutine. So no thread or event loop is needed, and recipes also run in the
 simulator. (etcd runs a client inside the server for this.)
 
-    Session ──run──▶ step ──result──▶ step … ──▶ the call is answered
+    Session ──run──▶ step ──result──▶ step … ──▶ the call completes
                        └──the call has ended──▶ CallOver is raised in the recipe
 """
 
@@ -15,10 +15,10 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Final
 
 from kvcluster import pb
-from kvcluster.auth import NOBODY, Identity
+from kvcluster.auth import NOBODY, AuthInfo
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, InternalError
 from kvcluster.member import Applied, Member, ops
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import UnaryHandler, decoding
 from kvcluster.rpc.status import status_of
 from kvcluster.watch import Subscription
@@ -33,21 +33,21 @@ MAX_ARRIVED: Final = 100
 Outcome = Callable[[Any, Exception | None], None]
 
 
-class CallOver(Exception):
+class CallCancelled(Exception):
     """The client's call has ended: the recipe must clean up."""
 
 
 class RecipeError(EtcdError):
-    """An error that only recipes return, with the text of etcd's client."""
+    """An error that only recipes return, with the message of etcd's client."""
 
 
-class Step:
-    """`await Step(start)` calls start(outcome), which begins an operation and calls outcome(value, error) once, then or later."""
+class RecipeStep:
+    """`await RecipeStep(start)` calls start(outcome), which starts an operation and eventually calls outcome(value, error)."""
 
     def __init__(self, start: Callable[[Outcome], object]) -> None:
         self.start = start
 
-    def __await__(self) -> Generator[Step, Any, Any]:
+    def __await__(self) -> Generator[RecipeStep, Any, Any]:
         return (yield self)
 
 
@@ -68,14 +68,14 @@ class EventQueue:
         self._subscription: Subscription | None = None
         self._subscription = self._member.hub.subscribe(key, range_end, start_revision, receiver=self)
 
-    def next(self) -> Step:
+    def next(self) -> RecipeStep:
         """The next events, at least one. Raises CompactedError."""
 
         def start(outcome: Outcome) -> None:
             self._waiting = outcome
             self.hand_over()
 
-        return Step(start)
+        return RecipeStep(start)
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         if len(self._arrived) >= MAX_ARRIVED:
@@ -117,17 +117,17 @@ class EventQueue:
             self._subscription = None
 
 
-class Session:
+class RecipeSession:
     """One running recipe: its call and user, the lease that it keeps alive, and its steps."""
 
-    def __init__(self, recipes: Recipes, call: ServiceCall, who: Identity) -> None:
+    def __init__(self, recipes: Recipes, call: ServiceCall, who: AuthInfo) -> None:
         self.call = call
         self.member: Member = recipes.member
         self.lease = 0
         self._recipes = recipes
         self._user = who
         self._was_current = bool(who.user) and who.revision >= self.member.auth.revision
-        self._coroutine: Coroutine[Step, Any, None] | None = None
+        self._coroutine: Coroutine[RecipeStep, Any, None] | None = None
         self._renew_tick = 0
         self._outcomes: list[tuple[Any, BaseException | None]] = []
         self._is_stepping = False
@@ -135,7 +135,7 @@ class Session:
 
     # ---- running ----
 
-    def run(self, recipe: Coroutine[Step, Any, None]) -> None:
+    def run(self, recipe: Coroutine[RecipeStep, Any, None]) -> None:
         self._coroutine = recipe
         self._resume(None, None)
 
@@ -151,11 +151,13 @@ class Session:
                 step.start(self._resume)
         self._is_stepping = False
 
-    def _send(self, coroutine: Coroutine[Step, Any, None], value: Any, error: BaseException | None) -> Step | None:
+    def _send(
+        self, coroutine: Coroutine[RecipeStep, Any, None], value: Any, error: BaseException | None
+    ) -> RecipeStep | None:
         """Resumes the coroutine. Returns its next step, or None at its end."""
         try:
             return coroutine.throw(error) if error is not None else coroutine.send(value)
-        except (StopIteration, CallOver):
+        except (StopIteration, CallCancelled):
             self._end()
         except EtcdError as rejection:
             self._end()
@@ -174,7 +176,7 @@ class Session:
 
     def cancel(self) -> None:
         """The call has ended: raises CallOver in the recipe."""
-        self._resume(None, CallOver())
+        self._resume(None, CallCancelled())
 
     def tick(self) -> None:
         waiting = self._waits_for_room
@@ -186,9 +188,9 @@ class Session:
             if lease is not None:
                 ticks_per_second = max(1000 // self.member.config.tick_ms, 1)
                 self._renew_tick = self.member.now_tick + max(lease.ttl_s * ticks_per_second // 3, 1)
-                self.member.leader_requests.renew(self.lease, lambda answer: None)
+                self.member.leader_requests.renew(self.lease, lambda response: None)
 
-    def _who(self) -> Identity | None:
+    def _who(self) -> AuthInfo | None:
         """The user for the next step, or None without authentication. A recipe may wait for hours: a change of permissions that
         do not concern it must not end it, and one that does applies to it."""
         auth = self.member.auth
@@ -198,7 +200,7 @@ class Session:
 
     # ---- steps ----
 
-    def txn(self, request: pb.TxnRequest) -> Step:
+    def txn(self, request: pb.TxnRequest) -> RecipeStep:
         """Returns a pb.TxnResponse whose header has the revision. Raises EmptyKeyError."""
         if not all(compare.key for compare in request.compare):
             raise EmptyKeyError
@@ -208,19 +210,19 @@ class Session:
         """Like `txn`, for requests that succeed if they create the key. If the call ends first, the key is deleted again."""
         try:
             return await self.txn(request)
-        except CallOver:
-            answer = await Step(lambda outcome: None)  # the response of the transaction resumes the recipe
-            if answer.succeeded:
+        except CallCancelled:
+            response = await RecipeStep(lambda outcome: None)  # the response of the transaction resumes the recipe
+            if response.succeeded:
                 self.send_off(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
             raise
 
-    def delete(self, key: bytes) -> Step:
+    def delete(self, key: bytes) -> RecipeStep:
         """Returns a pb.DeleteRangeResponse. Raises EmptyKeyError."""
         if not key:
             raise EmptyKeyError
         return self._propose(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key), pb.DeleteRangeResponse)
 
-    def _propose(self, op: int, request: Any, response_class: Any) -> Step:
+    def _propose(self, op: int, request: Any, response_class: Any) -> RecipeStep:
         def start(outcome: Outcome) -> None:
             def done(applied: Applied) -> None:
                 if applied.error is not None:
@@ -232,13 +234,13 @@ class Session:
 
             self.member.propose(op, request.SerializeToString(), done, None, self._who())
 
-        return Step(start)
+        return RecipeStep(start)
 
     def send_off(self, op: int, request: Any) -> None:
         """Proposes a request without waiting for it, to clean up after a call that has ended."""
         self.member.propose(op, request.SerializeToString(), lambda applied: None, None, self._who())
 
-    def range(self, request: pb.RangeRequest) -> Step:
+    def range(self, request: pb.RangeRequest) -> RecipeStep:
         """Returns a pb.RangeResponse; linearizable."""
 
         def start(outcome: Outcome) -> None:
@@ -259,13 +261,13 @@ class Session:
 
             self.member.read_barrier(done)
 
-        return Step(start)
+        return RecipeStep(start)
 
     def events(self, key: bytes, range_end: bytes, start_revision: int) -> EventQueue:
         """Watches a key or range that the user was allowed to read before. Call `close` on the result."""
         return EventQueue(self._recipes, key, range_end, start_revision)
 
-    def room(self) -> Step:
+    def room(self) -> RecipeStep:
         """Waits until the client's buffer has room; checked with every tick."""
 
         def start(outcome: Outcome) -> None:
@@ -274,10 +276,10 @@ class Session:
             else:
                 self._waits_for_room = outcome
 
-        return Step(start)
+        return RecipeStep(start)
 
     async def use_lease(self, lease: int) -> None:
-        """Keeps the lease alive until the call is answered. 0: grants a new one with SESSION_TTL_S."""
+        """Keeps the lease alive until the call completes. 0: grants a new one with SESSION_TTL_S."""
         if not lease:
             lease = self.member.new_lease_id()
             request = pb.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
@@ -311,18 +313,22 @@ def _nothing() -> None: ...
 class Recipes:
     """The running recipes of a member. Call `tick` with every tick of the member."""
 
-    def __init__(self, member: Member, authorizer: Authorizer) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer) -> None:
         self.member = member
         self._authorizer = authorizer
-        self._sessions: dict[ServiceCall, Session] = {}
+        self._sessions: dict[ServiceCall, RecipeSession] = {}
 
     def start(
-        self, call: ServiceCall, recipe: Callable[[Session], Coroutine[Step, Any, None]], *, is_stream: bool = False
+        self,
+        call: ServiceCall,
+        recipe: Callable[[RecipeSession], Coroutine[RecipeStep, Any, None]],
+        *,
+        is_stream: bool = False,
     ) -> None:
         """Runs recipe(session) for a call, with the call's user. If it is a stream, its handler must call `cancel` at its end."""
 
-        def begin(who: Identity) -> None:
-            session = self._sessions[call] = Session(self, call, who)
+        def begin(who: AuthInfo) -> None:
+            session = self._sessions[call] = RecipeSession(self, call, who)
             if not is_stream:
                 call.when_cancelled(session.cancel)
             session.run(recipe(session))
@@ -332,7 +338,9 @@ class Recipes:
         else:
             begin(NOBODY)
 
-    def handler(self, message_class: Any, recipe: Callable[[Session, Any], Coroutine[Step, Any, None]]) -> UnaryHandler:
+    def handler(
+        self, message_class: Any, recipe: Callable[[RecipeSession, Any], Coroutine[RecipeStep, Any, None]]
+    ) -> UnaryHandler:
         """Builds the handler of a unary RPC: it runs recipe(session, request)."""
         return decoding(
             self.member, message_class, lambda call, request: self.start(call, lambda session: recipe(session, request))
@@ -343,7 +351,7 @@ class Recipes:
         if session is not None:
             session.cancel()
 
-    def forget(self, session: Session) -> None:
+    def forget(self, session: RecipeSession) -> None:
         self._sessions.pop(session.call, None)
 
     def tick(self) -> None:

@@ -1,4 +1,4 @@
-"""The gRPC reflection service (grpc.reflection, v1 and v1alpha): lets grpcurl and similar tools work without .proto files."""
+"""gRPC server reflection (v1 and v1alpha), so that grpcurl and similar tools work without .proto files."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from kvcluster import pb
 from kvcluster.rpc.decoding import decode
-from kvcluster.wire import BIDI, Method, ServiceCall, codes
+from kvcluster.wire import BIDI, RpcMethod, ServiceCall, codes
 
 _ALPHA: Final = "grpc.reflection.v1alpha.ServerReflection"
 
@@ -106,6 +106,6 @@ class ReflectionStream:
 
 
 REFLECTION_METHODS: Final = {
-    b"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": Method(BIDI, ReflectionStream),
-    b"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": Method(BIDI, ReflectionStream),
+    b"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": RpcMethod(BIDI, ReflectionStream),
+    b"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": RpcMethod(BIDI, ReflectionStream),
 }

@@ -13,7 +13,7 @@ from typing import Final
 
 from kvcluster import pb
 from kvcluster.member import Backup, Member
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.version import CLUSTER_VERSION
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall
 
@@ -25,7 +25,7 @@ STEP_ITEMS: Final = 1000
 class SnapshotStream:
     """One stream (wire's StreamHandler)."""
 
-    def __init__(self, call: ServiceCall, member: Member, authorizer: Authorizer) -> None:
+    def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer) -> None:
         self._call = call
         self._member = member
         self._authorizer = authorizer

@@ -1,6 +1,6 @@
 """Maps errors to gRPC status codes (etcd: api/v3rpc/rpctypes and v3rpc/util.go).
 
-Clients compare the text as well as the code, so it is that of the error. Two of etcd's errors have a code in its table that is
+Clients compare the message as well as the code, so it is that of the error. Two of etcd's errors have a code in its table that is
 never sent: "too many requests", for example, arrives as UNKNOWN.
 """
 
@@ -76,5 +76,5 @@ _CODES: Final[dict[type[errors.EtcdError], int]] = {
 
 
 def status_of(error: errors.EtcdError) -> tuple[int, str]:
-    """(gRPC code, text). Errors that are not in the table are UNKNOWN, as in etcd."""
+    """Returns (gRPC code, message). Errors that are not in the table are UNKNOWN, as in etcd."""
     return _CODES.get(type(error), codes.UNKNOWN), str(error)

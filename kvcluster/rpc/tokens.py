@@ -1,4 +1,4 @@
-"""Authentication tokens: issues them, and finds the user of a token (etcd: --auth-token).
+"""Auth tokens for --auth-token: simple and JWT (upstream: server/auth/simple_token.go and jwt.go).
 
     simple   16 letters, a dot, a number. The letters are replicated, so every member knows them; a member forgets them if it has
              not seen them for --auth-token-ttl. The number is the log index that a member must have applied to know them.
@@ -12,7 +12,7 @@ from __future__ import annotations
 import time
 from typing import Any, Final, Protocol
 
-from kvcluster.auth import AuthStore, Identity
+from kvcluster.auth import AuthInfo, AuthStore
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member
 from kvcluster.process.user_files import read_file
@@ -28,7 +28,7 @@ MAX_CACHED: Final = 10_000
 
 
 class Tokens(Protocol):
-    def find(self, token: str) -> Identity | None: ...
+    def find(self, token: str) -> AuthInfo | None: ...
 
     def must_wait_for(self, token: str) -> bool:
         """Whether the token may be valid but not yet known to this member."""
@@ -37,7 +37,7 @@ class Tokens(Protocol):
 
 
 class SimpleTokens:
-    """ttl_s: a member forgets a token that it has not seen for this time."""
+    """etcd's simple tokens. A member forgets a token that it has not seen for `ttl_s` seconds."""
 
     def __init__(self, member: Member, ttl_s: int = DEFAULT_TTL_S) -> None:
         self._member = member
@@ -54,13 +54,13 @@ class SimpleTokens:
         """The whole token, once its letters have been applied here."""
         return f"{prefix}.{self._member.applied_index}"
 
-    def find(self, token: str) -> Identity | None:
+    def find(self, token: str) -> AuthInfo | None:
         prefix = token.partition(".")[0]
         user = self._auth.tokens.get(prefix)
         if user is None:
             return None
         self._used[prefix] = self._member.now_tick
-        return Identity(user, self._auth.revision)
+        return AuthInfo(user, self._auth.revision)
 
     def must_wait_for(self, token: str) -> bool:
         prefix, _, number = token.partition(".")
@@ -81,16 +81,16 @@ class SimpleTokens:
 
 
 class JwtTokens:
-    """See the module. Created by `build_tokens`. A token is verified once and then accepted until it expires."""
+    """JWT tokens; create them with `build_tokens`. A token is verified once and then cached until it expires."""
 
     def __init__(self, auth: AuthStore, algorithm: str, private_key: bytes, public_key: bytes, ttl_s: float) -> None:
-        """private_key empty: this member can only verify tokens."""
+        """With an empty `private_key`, this member can only verify tokens."""
         self._auth = auth
         self._algorithm = algorithm
         self._private_key = private_key
         self._public_key = public_key
         self._ttl_s = ttl_s
-        self._known: dict[str, tuple[Identity, float]] = {}
+        self._known: dict[str, tuple[AuthInfo, float]] = {}
 
     def sign(self, user: str, revision: int) -> str | None:
         """Returns None if this member has no private key."""
@@ -101,7 +101,7 @@ class JwtTokens:
         claims = {"username": user, "revision": revision, "exp": int(time.time() + self._ttl_s)}
         return jwt.encode(claims, self._private_key, algorithm=self._algorithm)
 
-    def find(self, token: str) -> Identity | None:
+    def find(self, token: str) -> AuthInfo | None:
         known = self._known.get(token)
         if known is None:
             known = self._verify(token)
@@ -116,14 +116,14 @@ class JwtTokens:
             return None
         return identity if self._auth.is_current(identity) else None
 
-    def _verify(self, token: str) -> tuple[Identity, float] | None:
+    def _verify(self, token: str) -> tuple[AuthInfo, float] | None:
         import jwt
 
         try:
             claims: dict[str, Any] = jwt.decode(
                 token, self._public_key, algorithms=[self._algorithm], options={"require": ["exp"]}
             )
-            return Identity(str(claims["username"]), int(claims["revision"])), float(claims["exp"])
+            return AuthInfo(str(claims["username"]), int(claims["revision"])), float(claims["exp"])
         except (jwt.PyJWTError, KeyError, TypeError, ValueError):
             return None
 

@@ -1,7 +1,8 @@
-"""The etcd version that this server reports. Clients enable features by it, so it must not promise missing ones:
+"""The etcd version that this server reports.
 
-3.5.13 and later promise progress requests on watches (kube-apiserver checks this), 3.6 the new fields of Status. 3.7 would
-promise different responses (keys_only without leases); its RangeStream is served anyway.
+Clients enable features by version, so it must not promise missing ones. 3.5.13 and later promise watch progress
+requests (kube-apiserver checks this), and 3.6 the new fields of Status. 3.7 would promise different responses
+(keys_only without leases); its RangeStream is served anyway.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The Watch service: many watchers on one gRPC stream.
+"""The Watch service: many watchers on one gRPC stream, with backpressure (upstream: v3rpc/watch.go).
 
     create ──▶ created=true, then events   (or created=true and canceled=true with id -1: rejected)
     cancel ──▶ canceled=true
@@ -7,7 +7,7 @@
 An event response consists of header bytes, watch-id bytes, and the event bytes that all watchers share. A stream with more than
 HIGH_WATER_BYTES in its buffer accepts no events: its watchers become unsynced in the hub, and are resumed when the buffer drains.
 So a slow client costs its own buffer and a number per watcher. A client that sends requests without reading the responses loses
-its stream after MAX_UNREAD_ANSWERS.
+its stream after MAX_UNREAD_RESPONSES.
 
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
 buffer as the events, so it cannot overtake them.
@@ -30,17 +30,17 @@ from kvcluster.errors import (
     WatchRangeEmptyError,
 )
 from kvcluster.member import Member
-from kvcluster.rpc.authorizer import Authorizer
+from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode, lacks_leader
 from kvcluster.rpc.encoding import split_events
 from kvcluster.rpc.status import status_of
-from kvcluster.watch import Hub, Subscription
+from kvcluster.watch import Subscription, WatchHub
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 FAILED_ID: Final = -1
 
-MAX_UNREAD_ANSWERS: Final = 100_000
+MAX_UNREAD_RESPONSES: Final = 100_000
 """Limit of responses to create and cancel requests while the buffer is above HIGH_WATER_BYTES. Beyond it the stream ends."""
 
 _FRAGMENT: Final = b"\x38\x01"
@@ -57,7 +57,7 @@ def _id_bytes(watch_id: int) -> bytes:
     return b"\x10" + encode_varint(watch_id) if watch_id else b""
 
 
-class Watched:
+class StreamWatcher:
     """One watcher of a stream; the `tag` of its subscription in the hub."""
 
     __slots__ = ("id", "id_bytes", "user", "wants_progress", "wants_fragments", "has_received", "subscription")
@@ -83,27 +83,29 @@ class Watched:
 class WatchService:
     """All watch streams of a member. `tick` sends progress notifications."""
 
-    def __init__(self, member: Member, authorizer: Authorizer, *, progress_ticks: int, max_response_bytes: int) -> None:
+    def __init__(
+        self, member: Member, authorizer: RpcAuthorizer, *, progress_ticks: int, max_response_bytes: int
+    ) -> None:
         self.member = member
         self.authorizer = authorizer
         self.max_response_bytes = max_response_bytes
         self._progress_ticks = progress_ticks
         self._auth_revision = member.auth.revision
-        self._streams: dict[WatchStream, None] = {}
+        self._streams: dict[ServerWatchStream, None] = {}
 
     @property
     def stream_count(self) -> int:
         return len(self._streams)
 
-    def watch(self, call: ServiceCall) -> WatchStream:
-        stream = WatchStream(call, self)
+    def watch(self, call: ServiceCall) -> ServerWatchStream:
+        stream = ServerWatchStream(call, self)
         if lacks_leader(call, self.member):
             call.finish(*status_of(NoLeaderError()))
         else:
             self._streams[stream] = None
         return stream
 
-    def forget(self, stream: WatchStream) -> None:
+    def forget(self, stream: ServerWatchStream) -> None:
         self._streams.pop(stream, None)
 
     def end_without_leader(self) -> None:
@@ -117,25 +119,25 @@ class WatchService:
         if member.auth.revision != self._auth_revision:
             self._auth_revision = member.auth.revision
             for stream in list(self._streams):
-                stream.end_of_deleted_users()
+                stream.cancel_for_deleted_users()
         if member.now_tick % self._progress_ticks == 0:
             for stream in self._streams:
                 stream.notify_progress()
 
 
-class WatchStream:
+class ServerWatchStream:
     """One stream: wire's StreamHandler, and an EventReceiver of the hub."""
 
     def __init__(self, call: ServiceCall, service: WatchService) -> None:
         self._call = call
         self._service = service
         self._member: Member = service.member
-        self._hub: Hub = service.member.hub
-        self._watched: dict[int, Watched] = {}
+        self._hub: WatchHub = service.member.hub
+        self._watched: dict[int, StreamWatcher] = {}
         self._next_id = 0
         self._full: list[Subscription] = []
         """Subscriptions whose events were rejected because the buffer was full."""
-        self._unread_answers = 0
+        self._unread_responses = 0
         self.requires_leader = call.metadata.get("hasleader") == "true"
 
     # ---- requests ----
@@ -167,7 +169,7 @@ class WatchStream:
                 self._reject(_go_text(rejection))
                 return
             user = who.user
-        watched = Watched(request, user)
+        watched = StreamWatcher(request, user)
         try:
             subscription = self._hub.subscribe(
                 request.key or b"\x00",
@@ -188,7 +190,7 @@ class WatchStream:
             return
         watched.begin(request.watch_id or self._next_free_id(), subscription)
         self._watched[watched.id] = watched
-        self._answer(pb.WatchResponse(watch_id=watched.id, created=True))
+        self._respond(pb.WatchResponse(watch_id=watched.id, created=True))
 
     def _next_free_id(self) -> int:
         while self._next_id in self._watched:
@@ -197,31 +199,31 @@ class WatchStream:
         return self._next_id - 1
 
     def _reject(self, reason: str) -> None:
-        self._answer(pb.WatchResponse(watch_id=FAILED_ID, created=True, canceled=True, cancel_reason=reason))
+        self._respond(pb.WatchResponse(watch_id=FAILED_ID, created=True, canceled=True, cancel_reason=reason))
 
     def _cancel(self, watch_id: int) -> None:
         watched = self._watched.get(watch_id)
         if watched is not None:  # requests with an unknown id get no response
             self._drop(watched)
-            self._answer(pb.WatchResponse(watch_id=watch_id, canceled=True))
+            self._respond(pb.WatchResponse(watch_id=watch_id, canceled=True))
 
-    def _drop(self, watched: Watched) -> None:
+    def _drop(self, watched: StreamWatcher) -> None:
         del self._watched[watched.id]
         if watched.subscription is not None:  # otherwise it was compacted, and its id becomes free now
             self._hub.cancel(watched.subscription)
             watched.subscription = None  # breaks the reference cycle with its tag
 
-    def _answer(self, response: pb.WatchResponse) -> None:
+    def _respond(self, response: pb.WatchResponse) -> None:
         """Responds to a create or cancel request. These responses cannot wait for room, so their number is limited."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
-            self._unread_answers += 1
-            if self._unread_answers > MAX_UNREAD_ANSWERS:
+            self._unread_responses += 1
+            if self._unread_responses > MAX_UNREAD_RESPONSES:
                 self.end(TooManyRequestsError())
                 return
         self._call.send(self._member.header(self._hub.revision), response.SerializeToString())
 
     def _progress(self) -> None:
-        """Responds only if every watcher is synced and there is room; clients repeat the request."""
+        """Responds only if every watcher is synced and there is room; clients retry the request."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
             return
         subscriptions = [w.subscription for w in self._watched.values() if w.subscription is not None]
@@ -239,16 +241,16 @@ class WatchStream:
                 self._call.send(self._member.header(self._hub.revision), watched.id_bytes)
             watched.has_received = False
 
-    def end_of_deleted_users(self) -> None:
+    def cancel_for_deleted_users(self) -> None:
         """Cancels the watchers of deleted users. (As in etcd, an open watch survives the loss of the read permission.)"""
         auth = self._service.authorizer.auth
         for watched in list(self._watched.values()):
             if not self._call.is_active:
-                return  # too many unread answers have ended it
+                return  # too many unread responses have ended it
             if watched.user and auth.is_enabled and not auth.has_user(watched.user):
                 self._drop(watched)
                 reason = _go_text(PermissionDeniedError())
-                self._answer(pb.WatchResponse(watch_id=watched.id, canceled=True, cancel_reason=reason))
+                self._respond(pb.WatchResponse(watch_id=watched.id, canceled=True, cancel_reason=reason))
 
     # ---- the hub's EventReceiver ----
 
@@ -257,7 +259,7 @@ class WatchStream:
         if call.buffered_bytes > HIGH_WATER_BYTES:
             self._full.append(subscription)
             return False
-        watched: Watched = subscription.tag
+        watched: StreamWatcher = subscription.tag
         watched.has_received = True
         try:
             if watched.wants_fragments and count > 1 and len(events) >= self._service.max_response_bytes:
@@ -269,7 +271,7 @@ class WatchStream:
             self._member.chores.append(partial(self.end, InternalError(error)))
         return True
 
-    def _send_fragments(self, watched: Watched, revision: int, events: bytes) -> None:
+    def _send_fragments(self, watched: StreamWatcher, revision: int, events: bytes) -> None:
         """Sends the fragments without anything in between, because clients join consecutive ones."""
         header = self._member.header(revision)
         parts = split_events(events, self._service.max_response_bytes)
@@ -279,7 +281,7 @@ class WatchStream:
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
         """The id stays reserved until the client cancels it."""
-        watched: Watched = subscription.tag
+        watched: StreamWatcher = subscription.tag
         watched.subscription = None
         canceled = pb.WatchResponse(watch_id=watched.id, canceled=True, compact_revision=compact_revision)
         self._call.send(self._member.header(0), canceled.SerializeToString())
@@ -290,7 +292,7 @@ class WatchStream:
         """Does not end the stream: etcd's gateway relies on that. The watchers stay open."""
 
     def on_drain(self) -> None:
-        self._unread_answers = 0
+        self._unread_responses = 0
         full, self._full = self._full, []
         for subscription in full:
             self._hub.resume(subscription)

@@ -1,11 +1,14 @@
-"""The server process: event loop, sockets and HTTP around a member.
+"""The etcd server: event loop, sockets and HTTP around a member.
 
-server                              builds everything from a configuration; joining: for a member that joins a cluster
+server, joining                     builds everything from a configuration; joins an existing cluster
 driver                              runs the member, once per turn of the event loop
-data_dir, disk_writer            the log on disk; restoring: creates it from a snapshot
+data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a data directory
 listener, connections               the client port, and its gRPC connections
 http1, gateway, health, metrics     HTTP/1.1 on the client port
+origin_check                        protection against CSRF and DNS rebinding
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison
+
+Upstream: server/embed.
 """
 
 from kvcluster.member import describe_backup

@@ -1,4 +1,4 @@
-"""Client connections over gRPC: passes received bytes to kvcluster.wire, and writes the responses once per turn.
+"""The server side of gRPC connections: protocol detection, batched writes and backpressure.
 
     unknown  ──HTTP/2 preface──▶ gRPC ──fault, stop──▶ closing ──client closes──▶ closed
         │                                          └──LINGER_S──▶ aborted
@@ -8,7 +8,7 @@ While the socket's buffer is full, nothing is written. Messages wait in the queu
 notices it and stops sending; all others wait in the output of kvcluster.wire, which is limited too (WireLimits). Above
 MAX_UNREAD_BYTES on all connections together, the server closes those whose clients read nothing.
 
-To close a connection, the server ends only its own side and waits until the client ends the other. If it closed the socket while
+To close a connection, the server half-closes it and waits until the client closes its side. If it closed the socket while
 bytes from the client are unread, the kernel would discard responses that the client has not read yet.
 """
 
@@ -224,7 +224,7 @@ class ClientProtocol(asyncio.Protocol):
 
     @property
     def unread_bytes(self) -> int:
-        """What waits for the client, without the kernel's part."""
+        """The bytes buffered for the client, excluding the kernel's socket buffer."""
         if self.wire is None:
             return 0
         queued = self.wire.http2.outbox.queued_bytes
@@ -232,7 +232,7 @@ class ClientProtocol(asyncio.Protocol):
 
     @property
     def read_bytes(self) -> int:
-        """What the kernel has taken so far. It takes no more while the client does not read."""
+        """The bytes that the kernel has accepted so far. It stalls while the client does not read."""
         return self._written_bytes - (0 if self.transport is None else self.transport.get_write_buffer_size())
 
     def expire(self, now_s: float) -> None:
@@ -251,7 +251,7 @@ class ClientProtocol(asyncio.Protocol):
             self._mark_dirty()
 
     def eof_received(self) -> None:
-        """The client has disconnected. The transport closes after the pending output, for which nobody may be left to read it."""
+        """Handles a disconnect. The transport closes after the pending output, which may never be read."""
         if self.wire is not None and not self._is_closing:
             self._is_closing = True
             self.wire.lost()
@@ -279,7 +279,7 @@ class ClientProtocol(asyncio.Protocol):
             self.transport.abort()
 
     def _hang_up(self) -> None:
-        """Ends our side after the pending output; open calls are cancelled."""
+        """Half-closes the connection after the pending output, and cancels open calls."""
         if self.transport is None or self._is_closing:
             return
         self._is_closing = True

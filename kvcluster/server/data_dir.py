@@ -1,4 +1,4 @@
-"""Manages the directory of --data-dir: a member's log, and member.json, which stores the member's identity for a restart.
+"""A member's data directory (--data-dir): its WAL, and its identity in member.json.
 
 first start     flags ──▶ configuration ──▶ an empty log, then member.json
 later starts    member.json ──▶ configuration; the flags --initial-… are ignored, as in etcd
@@ -36,13 +36,13 @@ class DataDir:
         database = directory / "member" / "snap" / "db"
         if database.exists():
             raise ConfigError(
-                f"--data-dir: {directory} has the data of etcd; `kvcluster snapshot restore --skip-hash-check {database}` takes it "
-                "to another directory"
+                f"--data-dir: {directory} has the data of etcd; `kvcluster snapshot restore --skip-hash-check {database}` "
+                "takes it to another directory"
             )
         if (directory / "members.json").exists() and not (directory / MEMBER_FILE).exists():
             raise ConfigError(
-                f"--data-dir: {directory} has the data of a cluster; start it with `kvcluster up --data-dir {directory}`, or name the "
-                "directory of one member in it"
+                f"--data-dir: {directory} has the data of a cluster; start it with `kvcluster up --data-dir {directory}`, "
+                "or name the directory of one member in it"
             )
         self._files = DirFiles(directory, is_synced=not config.unsafe_no_fsync)
         self._member: dict[str, Any] = {}

@@ -1,9 +1,9 @@
-"""Writes a member's log to the disk on other threads, without blocking the event loop.
+"""Writes and fsyncs a member's WAL and snapshots on background threads, without blocking the event loop.
 
 try_sync ──▶ written and synced in the event loop, if the disk is fast
 sync ──▶ written and synced ──▶ done()
       └─ the disk is full    ──▶ again after RETRY_S; nothing is acknowledged until there is space
-      └─ fsync has failed    ──▶ failed(error): nobody knows what is on the disk, so the member must stop
+      └─ fsync has failed    ──▶ failed(error): the state on disk is unknown, so the member must stop
 
 A full disk raises the member's NOSPACE alarm. The member disarms it when there is space again, also after a restart. An alarm
 that the quota or an administrator has raised stays active, as in etcd.
@@ -19,7 +19,7 @@ from queue import SimpleQueue
 from threading import Thread
 
 from kvcluster.member import Applied, Member
-from kvcluster.timing.histogram import DISK_LIMITS_S, Durations
+from kvcluster.timing.histogram import DISK_LIMITS_S, Histogram
 from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
@@ -28,16 +28,16 @@ RETRY_S = 1.0
 FAST_S = 0.0005
 """Longest fsync of a fast disk. Switching to another thread and back takes as long."""
 RECENT = 16
-"""The fastest of this many fsyncs is compared with FAST_S. On a busy machine the others include waiting for a processor."""
+"""The fastest of this many fsyncs is compared with FAST_S. On a busy host the others include waiting for a CPU."""
 
 
 class DiskWriter:
-    """failed: called with the error after which the log cannot be written any more."""
+    """Syncs the WAL of one member. `failed` is called with the error that made it unwritable."""
 
     def __init__(self, storage: DiskStorage, member: Member, failed: Callable[[Exception], object]) -> None:
         self.fast_s, self.retry_s = FAST_S, RETRY_S
-        self.sync_times = Durations(DISK_LIMITS_S)
-        self.snapshot_times = Durations(DISK_LIMITS_S)
+        self.sync_times = Histogram(DISK_LIMITS_S)
+        self.snapshot_times = Histogram(DISK_LIMITS_S)
         self._storage = storage
         self._member = member
         self._failed = failed
@@ -96,7 +96,7 @@ class DiskWriter:
             self._loop.call_later(self.retry_s, self.sync, done)
 
     def look_for_space(self) -> None:
-        """Checks whether the disk has space again, and repeats it every `retry_s` until it has."""
+        """Polls every `retry_s` until the disk has space again."""
         if self._is_stopped:
             return
 

@@ -1,4 +1,4 @@
-"""Runs a member in the event loop: once per turn it persists entries, sends messages to peers and writes to connections.
+"""The Ready loop: persists entries, sends peer messages and flushes connections (upstream: etcdserver/raft.go).
 
     inputs (requests, messages, ticks) ──wake──▶ turn: ready → storage → peers → advance, until nothing is left
                                                        → flush: every connection with output writes once
@@ -11,12 +11,13 @@ Everything runs in one event loop without blocking. Call `wake` after giving the
 often it is called. Connections with output call `mark_dirty`.
 
 With a log on disk, a Ready that must be durable waits for the disk. Inputs that arrive meanwhile are collected in the next Ready,
-so all requests that arrive during one fsync share the next. If the disk is fast, the event loop itself syncs small Readies.
+so all requests that arrive during one fsync share the next (group commit). If the disk is fast, the event loop
+itself syncs small Readies.
 
     ready → storage → a leader's entries to the peers ──fsync on another thread──▶ the other messages → advance
 
 If a turn raises, that is a bug or a log that cannot be applied. The member's state may be inconsistent, so it is stopped. If only
-the answer to a client raises, that request fails, and the exception is logged.
+the response to a client raises, that request fails, and the exception is logged.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from kvcluster import pb
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
 from kvcluster.member import Member, PeerMessage
 from kvcluster.peer import PeerTransport
-from kvcluster.process.free_memory import Shrinking
+from kvcluster.process.free_memory import MemoryTrimmer
 from kvcluster.raft import LogStorage, Message, MessageType, Ready, payload_size
 from kvcluster.rpc import RpcServices
 from kvcluster.server.disk_writer import DiskWriter
@@ -74,7 +75,7 @@ class Driver:
         """For clients in this process; the first of them creates it."""
         self.leader_changes = 0
         self.health_successes = self.health_failures = 0
-        """How often /health was answered with true and with false."""
+        """The number of successful and failed /health checks."""
         self.tick_s = tick_s
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
@@ -89,7 +90,7 @@ class Driver:
         self._is_scheduled = False
         self.is_paused = False
         """Changed by `pause` and `resume`."""
-        self._shrinking = Shrinking()
+        self._trimmer = MemoryTrimmer()
         self._held: list[PeerMessage] = []
         """Messages that have arrived since the member was paused."""
         self._is_running = False
@@ -111,7 +112,7 @@ class Driver:
         self.wake()
 
     def stop(self, error: EtcdError | None = None) -> None:
-        """Fails everything that waits with `error` (default: server stopped) and stops. Safe to call twice."""
+        """Fails everything that waits with `error` (default: server stopped) and stops. Idempotent."""
         self._is_running = False
         self._is_stopped = True
         if self._timer is not None:
@@ -283,7 +284,7 @@ class Driver:
             self.disk.disarm_if_recovered()
         if member.background() or (not self._is_syncing and member.has_ready()):
             self.wake()
-        self._shrinking.observe(member.store.size_bytes)
+        self._trimmer.observe(member.store.size_bytes)
         if member.leader != self._known_leader:
             self._known_leader = member.leader
             self.leader_changes += bool(member.leader)

@@ -1,4 +1,4 @@
-"""The JSON gateway: serves etcd's RPCs as POST requests with JSON bodies, like the grpc-gateway in etcd.
+"""The JSON gateway: serves etcd's RPCs as POST requests with JSON bodies, like etcd's grpc-gateway.
 
     /v3/kv/range {"key": "Zm9v"}  ─▶ RangeRequest ─▶ method table ─▶ RangeResponse ─▶ {"header": {…}, "kvs": […], "count": "1"}
 
@@ -25,14 +25,14 @@ from kvcluster import pb
 from kvcluster.process.thread_pool import TransientThreadPool
 from kvcluster.server.driver import Driver
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.wire import Metadata, Method, Methods, StreamHandler, parse_timeout
+from kvcluster.wire import Metadata, Methods, RpcMethod, ServerStreamHandler, parse_timeout
 from kvcluster.wire import codes as grpc_codes
 
 PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON on a thread, because that takes milliseconds."""
 _encoder = TransientThreadPool(1, "json")
-"""Only one thread, because each competes with the event loop for the interpreter. Requests of lost clients leave the queue."""
+"""Only one thread, because each competes with the event loop for the GIL. Requests of lost clients leave the queue."""
 TOO_DEEP = "the body is nested too deeply"
 MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
 """Limit of one request of a stream, as JSON."""
@@ -91,10 +91,10 @@ _HTTP_STATUS = {
 }
 
 JSON_TYPE = {"Content-Type": "application/json"}
-ANSWER_HEADERS = JSON_TYPE | {"Grpc-Metadata-Content-Type": "application/grpc"}
+RESPONSE_HEADERS = JSON_TYPE | {"Grpc-Metadata-Content-Type": "application/grpc"}
 
 
-class Route:
+class GatewayRoute:
     """One RPC in the gateway. `client_streams` and `server_streams` as in its .proto file."""
 
     def __init__(self, method: Any, path: bytes) -> None:
@@ -105,28 +105,28 @@ class Route:
         self.server_streams: bool = method.server_streaming
 
 
-def build_routes() -> dict[str, Route]:
+def build_routes() -> dict[str, GatewayRoute]:
     """All routes by their path below /v3/."""
     services = {service.name: service for file in pb.FILES for service in file.services_by_name.values()}
-    routes: dict[str, Route] = {}
+    routes: dict[str, GatewayRoute] = {}
     for name, lines in _PATHS.items():
         service = services[name]
         for line in lines:
             rpc, *paths = line.split()
-            route = Route(service.methods_by_name[rpc], f"/{service.full_name}/{rpc}".encode())
+            route = GatewayRoute(service.methods_by_name[rpc], f"/{service.full_name}/{rpc}".encode())
             routes |= dict.fromkeys(paths, route)
     return routes
 
 
 class BadRequest(Exception):
-    """An invalid body: error text and gRPC code of the response."""
+    """An invalid body: the message and gRPC code of the response."""
 
     def __init__(self, text: str, code: int = grpc_codes.INVALID_ARGUMENT) -> None:
         super().__init__(text)
         self.code = code
 
 
-def parse_request(route: Route, document: Any) -> bytes:
+def parse_request(route: GatewayRoute, document: Any) -> bytes:
     """Converts a JSON request to protobuf bytes. Raises BadRequest."""
     if document is None:
         document = {}
@@ -191,15 +191,15 @@ def _kind_of(document: Any) -> str:
     return {list: "array", dict: "object", str: "string", bool: "bool"}.get(type(document), "number")
 
 
-def encode_answer(route: Route, answer: Sequence[bytes]) -> str:
-    """answer: the chunks of the message."""
-    message = route.response_class.FromString(b"".join(answer))
+def encode_response(route: GatewayRoute, chunks: Sequence[bytes]) -> str:
+    """Converts a protobuf response, given as chunks, to JSON."""
+    message = route.response_class.FromString(b"".join(chunks))
     fields = MessageToDict(message, preserving_proto_field_name=True)
     return f"{{{','.join(f'{_dumps(name)}:{_encode_field(value)}' for name, value in fields.items())}}}"
 
 
-def _encode_body(route: Route, answer: Sequence[bytes]) -> bytes:
-    return encode_answer(route, answer).encode()
+def _encode_body(route: GatewayRoute, chunks: Sequence[bytes]) -> bytes:
+    return encode_response(route, chunks).encode()
 
 
 _dumps = json.JSONEncoder(separators=(",", ":")).encode
@@ -301,8 +301,12 @@ class Documents:
 
 
 class Gateway:
-    """Serves requests below PREFIXES. max_message_bytes: limit of a request as protobuf. body_s: time limit for receiving a
-    unary one."""
+    """Serves requests below PREFIXES.
+
+    Args:
+        max_message_bytes: The maximum size of a request as protobuf.
+        body_s: The timeout for receiving the body of a unary request.
+    """
 
     def __init__(self, driver: Driver, methods: Methods, max_message_bytes: int, *, body_s: float = 30.0) -> None:
         self._body_s = body_s
@@ -342,7 +346,9 @@ class Gateway:
 
     # ---- unary ----
 
-    async def _unary(self, request: web.BaseRequest, route: Route, method: Method, call: QueuedCall) -> web.Response:
+    async def _unary(
+        self, request: web.BaseRequest, route: GatewayRoute, method: RpcMethod, call: QueuedCall
+    ) -> web.Response:
         async with asyncio.timeout(self._body_s):
             body = await self._read_body(request)
         payload = parse_request(route, _first_document(body))
@@ -350,16 +356,16 @@ class Gateway:
         method.handler(call, payload)
         self._driver.wake()
         try:
-            answer = await call.answers.get()
+            chunks = await call.responses.get()
         finally:
             self._abandon(call, None)
-        if answer is None:
+        if chunks is None:
             return _error(*call.status)
-        if sum(map(len, answer)) > LARGE_BYTES:
-            encoded = await _encoder.run(lambda: _encode_body(route, answer))
+        if sum(map(len, chunks)) > LARGE_BYTES:
+            encoded = await _encoder.run(lambda: _encode_body(route, chunks))
         else:
-            encoded = _encode_body(route, answer)
-        return web.Response(body=encoded, headers=ANSWER_HEADERS)
+            encoded = _encode_body(route, chunks)
+        return web.Response(body=encoded, headers=RESPONSE_HEADERS)
 
     async def _read_body(self, request: web.BaseRequest) -> str:
         parts: list[bytes] = []
@@ -386,15 +392,15 @@ class Gateway:
     async def _stream(
         self,
         request: web.BaseRequest,
-        route: Route,
-        method: Method,
+        route: GatewayRoute,
+        method: RpcMethod,
         call: QueuedCall,
         headers: Mapping[str, str],
     ) -> web.StreamResponse:
         """Sends the headers with the first message; errors before it are reported like those of a unary call."""
-        handler: StreamHandler = method.handler(call)
+        handler: ServerStreamHandler = method.handler(call)
         reading = asyncio.ensure_future(self._feed(request.content.iter_any(), route, handler, call))
-        response = web.StreamResponse(headers={**headers, **ANSWER_HEADERS})
+        response = web.StreamResponse(headers={**headers, **RESPONSE_HEADERS})
 
         async def write(line: str) -> None:
             if not response.prepared:
@@ -416,16 +422,22 @@ class Gateway:
         return response
 
     async def _write(
-        self, route: Route, handler: StreamHandler, call: QueuedCall, write: Callable[[str], Awaitable[None]]
+        self,
+        route: GatewayRoute,
+        handler: ServerStreamHandler,
+        call: QueuedCall,
+        write: Callable[[str], Awaitable[None]],
     ) -> None:
         """Writes responses, one per line, until the call ends."""
-        while (answer := await call.answers.get()) is not None:
-            await write(f'{{"result":{encode_answer(route, answer)}}}\n')
-            if call.has_drained(sum(map(len, answer))) and call.is_active:
+        while (chunks := await call.responses.get()) is not None:
+            await write(f'{{"result":{encode_response(route, chunks)}}}\n')
+            if call.has_drained(sum(map(len, chunks))) and call.is_active:
                 handler.on_drain()
                 self._driver.wake()
 
-    async def _feed(self, parts: AsyncIterator[bytes], route: Route, handler: StreamHandler, call: QueuedCall) -> None:
+    async def _feed(
+        self, parts: AsyncIterator[bytes], route: GatewayRoute, handler: ServerStreamHandler, call: QueuedCall
+    ) -> None:
         """Passes the client's documents to the service; only the first if the RPC takes a single request."""
         documents = Documents()
         count = 0
@@ -455,7 +467,7 @@ class Gateway:
             handler.on_half_close()
             self._driver.wake()
 
-    def _reject(self, call: QueuedCall, handler: StreamHandler, error: BadRequest) -> None:
+    def _reject(self, call: QueuedCall, handler: ServerStreamHandler, error: BadRequest) -> None:
         """Ends a stream because of an invalid request, and tells the service. etcd does not send a code for such errors."""
         if call.is_active:
             code = grpc_codes.UNKNOWN if error.code == grpc_codes.INVALID_ARGUMENT else error.code
@@ -463,20 +475,20 @@ class Gateway:
             handler.on_cancel()
             self._driver.wake()
 
-    def _abandon(self, call: QueuedCall, handler: StreamHandler | None) -> None:
+    def _abandon(self, call: QueuedCall, handler: ServerStreamHandler | None) -> None:
         if call.abandon(handler):
             self._driver.wake()
 
     # ---- websockets ----
 
-    async def _websocket(self, request: web.BaseRequest, route: Route) -> web.StreamResponse:
+    async def _websocket(self, request: web.BaseRequest, route: GatewayRoute) -> web.StreamResponse:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
         if not route.server_streams:
             return plain(405, "Method Not Allowed")
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES)
         await socket.prepare(request)
         call = QueuedCall(metadata_of(request), request.remote or "")
-        handler: StreamHandler = self._methods[route.path].handler(call)
+        handler: ServerStreamHandler = self._methods[route.path].handler(call)
         reading = asyncio.ensure_future(self._feed_socket(socket, route, handler, call))
         try:
             await self._write(route, handler, call, socket.send_str)
@@ -491,7 +503,7 @@ class Gateway:
         return socket
 
     async def _feed_socket(
-        self, socket: web.WebSocketResponse, route: Route, handler: StreamHandler, call: QueuedCall
+        self, socket: web.WebSocketResponse, route: GatewayRoute, handler: ServerStreamHandler, call: QueuedCall
     ) -> None:
         async def parts() -> AsyncIterator[bytes]:
             async for message in socket:

@@ -1,4 +1,4 @@
-"""Serves the same methods with grpc.aio, to check our own HTTP/2 transport against an independent one. Not built for speed.
+"""A reference gRPC transport on grpc.aio, for differential tests of our HTTP/2 transport. It is not built for speed.
 
 Tests run the same calls on both; a difference is a bug. There is no HTTP/1.1 on this port.
 """
@@ -13,7 +13,7 @@ import grpc
 
 from kvcluster.server.driver import Driver
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.wire import BIDI, UNARY, Method, Methods, StreamHandler, codes
+from kvcluster.wire import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler, codes
 
 _STATUS = {code.value[0]: code for code in grpc.StatusCode}
 _OPTIONS = [
@@ -64,13 +64,13 @@ class GrpcioTransport:
             return grpc.stream_stream_rpc_method_handler(self._stream(method))
         return grpc.unary_stream_rpc_method_handler(self._server_stream(method))
 
-    def _unary(self, method: Method) -> Any:
+    def _unary(self, method: RpcMethod) -> Any:
         async def behave(payload: bytes, context: Any) -> bytes:
             call = _call_of(context)
             method.handler(call, payload)
             self._driver.wake()
             try:
-                response = await call.answers.get()
+                response = await call.responses.get()
             finally:
                 if call.abandon():
                     self._driver.wake()
@@ -81,10 +81,10 @@ class GrpcioTransport:
 
         return behave
 
-    def _stream(self, method: Method) -> Any:
+    def _stream(self, method: RpcMethod) -> Any:
         async def behave(requests: AsyncIterator[bytes], context: Any) -> None:
             call = _call_of(context)
-            handler: StreamHandler = method.handler(call)
+            handler: ServerStreamHandler = method.handler(call)
             reading = asyncio.ensure_future(self._read(requests, handler, call))
             try:
                 await self._write(call, handler, context)
@@ -93,10 +93,10 @@ class GrpcioTransport:
 
         return behave
 
-    def _server_stream(self, method: Method) -> Any:
+    def _server_stream(self, method: RpcMethod) -> Any:
         async def behave(payload: bytes, context: Any) -> None:
             call = _call_of(context)
-            handler: StreamHandler = method.handler(call)
+            handler: ServerStreamHandler = method.handler(call)
             if call.is_active:
                 handler.on_message(payload)
                 handler.on_half_close()
@@ -105,7 +105,7 @@ class GrpcioTransport:
 
         return behave
 
-    async def _read(self, requests: AsyncIterator[bytes], handler: StreamHandler, call: QueuedCall) -> None:
+    async def _read(self, requests: AsyncIterator[bytes], handler: ServerStreamHandler, call: QueuedCall) -> None:
         async for payload in requests:
             if not call.is_active:
                 return
@@ -115,10 +115,10 @@ class GrpcioTransport:
             handler.on_half_close()
             self._driver.wake()
 
-    async def _write(self, call: QueuedCall, handler: StreamHandler, context: Any) -> None:
+    async def _write(self, call: QueuedCall, handler: ServerStreamHandler, context: Any) -> None:
         """Writes responses until the call ends."""
         try:
-            while (response := await call.answers.get()) is not None:
+            while (response := await call.responses.get()) is not None:
                 message = b"".join(response)
                 await context.write(message)
                 if call.has_drained(len(message)) and call.is_active:

@@ -1,4 +1,4 @@
-"""The HTTP health checks /health, /livez and /readyz, for load balancers and kubelets.
+"""The HTTP health checks /health, /livez and /readyz, for load balancers and probes (upstream: etcdhttp/health.go).
 
     /health    true or false, with a reason; the query selects the checks
     /livez     fails if restarting the member would help     serializable_read
@@ -56,17 +56,17 @@ class HealthChecks:
         return await self._probe(names, excluded, "verbose" in request.query)
 
     async def _health(self, serializable: bool, excluded: Sequence[str]) -> web.Response:
-        """excluded: alarms to ignore (`?exclude=NOSPACE`)."""
+        """Serves /health. `excluded` lists the alarms to ignore (`?exclude=NOSPACE`)."""
         for kind, _ in self._driver.member.applier.state.alarms:
             name = pb.AlarmType.Name(kind)
             if name not in excluded:
-                return _health_answer(f"ALARM {name}")
+                return _health_response(f"ALARM {name}")
         if problem := self._driver.member.disk_problem:
-            return _health_answer(f"DISK {problem}")
+            return _health_response(f"DISK {problem}")
         error = None if serializable else await self._read()
         if error is None:
-            return _health_answer("")
-        return _health_answer("RAFT NO LEADER" if isinstance(error, NoLeaderError) else f"RANGE ERROR:{error}")
+            return _health_response("")
+        return _health_response("RAFT NO LEADER" if isinstance(error, NoLeaderError) else f"RANGE ERROR:{error}")
 
     async def _probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> web.Response:
         lines = []
@@ -87,11 +87,11 @@ class HealthChecks:
         member = self._driver.member
         if not member.leader:
             return NoLeaderError()
-        answered: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
-        member.read_barrier(lambda error: None if answered.done() else answered.set_result(error))
+        done: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
+        member.read_barrier(lambda error: None if done.done() else done.set_result(error))
         self._driver.wake()
         try:
-            return await asyncio.wait_for(answered, HEALTH_TIMEOUT_S)
+            return await asyncio.wait_for(done, HEALTH_TIMEOUT_S)
         except TimeoutError:
             return RequestTimeoutError()
 
@@ -113,6 +113,6 @@ class HealthChecks:
         return "not supported for learner" if member.is_learner else ""
 
 
-def _health_answer(reason: str) -> web.Response:
+def _health_response(reason: str) -> web.Response:
     text = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":"))
     return web.Response(status=503 if reason else 200, text=text, headers=PLAIN)

@@ -8,7 +8,7 @@ aiohttp and the handlers are imported when the first HTTP/1.1 connection arrives
 them. The import takes up to a second; it runs on a thread while the connection waits. --listen-metrics-urls serves the same
 without the gateway: `Http1(…, serves_gateway=False)`.
 
-origin_check.py decides which requests are rejected because a web page may have sent them.
+origin_check.py rejects cross-origin browser requests.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Any, cast
 from kvcluster.process.listening import open_files_limit
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
-from kvcluster.server.origin_check import PageRules
+from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.wire import Methods
 
 FIRST_REQUEST_S = 30.0
@@ -35,15 +35,19 @@ IDLE_S = 75.0
 
 
 class Http1:
-    """Creates a protocol for each connection. serves_gateway: etcd's --enable-grpc-gateway. max_message_bytes: limit of a gateway
-    request, as protobuf."""
+    """The protocol factory for HTTP/1.1 connections.
+
+    Args:
+        serves_gateway: etcd's --enable-grpc-gateway.
+        max_message_bytes: The maximum size of a gateway request as protobuf.
+    """
 
     def __init__(
         self,
         driver: Driver,
         methods: Methods,
         metrics: Callable[[], tuple[bytes, str]],
-        pages: PageRules = PageRules(),  # noqa: B008 - an immutable value
+        origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         *,
         serves_gateway: bool = True,
         max_message_bytes: int = 2 * 1024 * 1024,
@@ -51,7 +55,7 @@ class Http1:
         self._driver = driver
         self._methods = methods
         self._metrics = metrics
-        self._pages = pages
+        self._origin_policy = origin_policy
         self._serves_gateway = serves_gateway
         self._max_message_bytes = max_message_bytes
         self.first_request_s = FIRST_REQUEST_S
@@ -83,7 +87,7 @@ class Http1:
             timer.cancel()
 
     def transports(self) -> list[asyncio.Transport]:
-        """Those of all connections that have sent a request."""
+        """Returns the transports of all connections that have sent a request."""
         handlers = () if self._server is None else self._server.connections
         return [handler.transport for handler in handlers if handler.transport is not None]
 
@@ -128,10 +132,10 @@ class Http1:
         from kvcluster.server.gateway import plain
 
         self._stop_timer(request.protocol)
-        rejection = self._pages.reject(request)
+        rejection = self._origin_policy.reject(request)
         if rejection is not None:
             return plain(*rejection)
-        cors = self._pages.cors_headers(request)
+        cors = self._origin_policy.cors_headers(request)
         if request.method == "OPTIONS":
             return web.Response(headers=cors)
         path = request.path

@@ -1,4 +1,4 @@
-"""Joins an existing cluster (--initial-cluster-state existing): asks its members for the membership, and checks the flags.
+"""Joins an existing cluster (--initial-cluster-state existing): fetches the membership and validates the flags.
 
     etcdctl member add m3 --peer-urls=…  ─▶  the cluster has a new member without a name
     kvcluster serve --name m3 --initial-cluster-state existing --initial-cluster m0=…,…,m3=…
@@ -34,8 +34,8 @@ def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
 
 def describe_membership(member: Member) -> bytes:
     """The membership as JSON, for a joining member."""
-    seats = [[record.id, record.name, list(record.peer_urls), record.is_learner] for record in member.members()]
-    return json.dumps({"cluster_id": member.cluster_id, "members": seats}).encode()
+    rows = [[record.id, record.name, list(record.peer_urls), record.is_learner] for record in member.members()]
+    return json.dumps({"cluster_id": member.cluster_id, "members": rows}).encode()
 
 
 async def build_joining_config(
@@ -47,21 +47,24 @@ async def build_joining_config(
 ) -> MemberConfig:
     """The configuration of a joining member. Raises ConfigError.
 
-    A member that is behind does not know of the new one yet, so the first answer that fits is taken.
+    A member that is behind does not know of the new one yet, so the first response that matches is taken.
     """
-    misfit: ConfigError | None = None
-    async for told in _ask(config, client_context, secret):
+    mismatch: ConfigError | None = None
+    async for membership in _ask(config, client_context, secret):
         try:
-            return _fit(config, client_urls, incarnation, told)
+            return _build_config(config, client_urls, incarnation, membership)
         except ConfigError as error:
-            misfit = misfit or error
-    raise misfit or ConfigError("--initial-cluster: names no other member")
+            mismatch = mismatch or error
+    raise mismatch or ConfigError("--initial-cluster: names no other member")
 
 
-def _fit(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int, told: dict[str, Any]) -> MemberConfig:
-    """Raises ConfigError if the flags and the membership that another member has told differ."""
+def _build_config(
+    config: ServerConfig, client_urls: tuple[str, ...], incarnation: int, membership: dict[str, Any]
+) -> MemberConfig:
+    """Builds the configuration from a peer's membership. Raises ConfigError if it does not match the flags."""
     records = [
-        MemberRecord(id, name, tuple(urls), (), bool(is_learner)) for id, name, urls, is_learner in told["members"]
+        MemberRecord(id, name, tuple(urls), (), bool(is_learner))
+        for id, name, urls, is_learner in membership["members"]
     ]
     wanted = sorted(config.initial_advertise_peer_urls)
     own = next((record for record in records if sorted(record.peer_urls) == wanted), None)
@@ -71,30 +74,30 @@ def _fit(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int, t
             "(etcdctl member add)"
         )
     named = sorted(sorted(urls) for urls in config.members().values())
-    seated = sorted(sorted(record.peer_urls) for record in records)
-    if named != seated:
+    actual = sorted(sorted(record.peer_urls) for record in records)
+    if named != actual:
         raise ConfigError(
-            f"--initial-cluster: names {len(named)} members, but the cluster has {len(seated)}: "
-            + ", ".join(url for urls in seated for url in urls)
+            f"--initial-cluster: names {len(named)} members, but the cluster has {len(actual)}: "
+            + ", ".join(url for urls in actual for url in urls)
         )
     members = tuple(record._replace(name=config.name, client_urls=client_urls) if record is own else record
                     for record in records)  # fmt: skip
     return MemberConfig(
-        id=own.id, members=members, joins_cluster_id=told["cluster_id"], **common_fields(config, incarnation)
+        id=own.id, members=members, joins_cluster_id=membership["cluster_id"], **common_fields(config, incarnation)
     )
 
 
 async def _ask(config: ServerConfig, client_context: Any, secret: PeerSecret | None) -> AsyncIterator[dict[str, Any]]:
-    """Yields the membership as the others know it. Raises ConfigError if none of them answers."""
+    """Yields the membership as the others know it. Raises ConfigError if none of them responds."""
     failures = []
-    has_answer = False
+    has_response = False
     for url in [url for name, urls in config.members().items() if name != config.name for url in urls]:
         try:
-            told = json.loads(await ask_membership(parse_url("initial-cluster", url), client_context, secret))
+            membership = json.loads(await ask_membership(parse_url("initial-cluster", url), client_context, secret))
         except (OSError, ValueError, TimeoutError) as error:
             failures.append(f"{url}: {str(error) or type(error).__name__}")
         else:
-            has_answer = True
-            yield told
-    if failures and not has_answer:
-        raise ConfigError(f"--initial-cluster: no member of the cluster answers ({'; '.join(failures)})")
+            has_response = True
+            yield membership
+    if failures and not has_response:
+        raise ConfigError(f"--initial-cluster: no member of the cluster responds ({'; '.join(failures)})")

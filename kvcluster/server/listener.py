@@ -18,11 +18,11 @@ from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, PeerCredFilte
 from kvcluster.process.paced_tls import PacedTls
 from kvcluster.process.tasks import Tasks
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
-from kvcluster.security.tls import ServerTls
+from kvcluster.security.tls import ReloadingTls
 from kvcluster.server.connections import SNIFF_S, ClientPort
 from kvcluster.server.driver import Driver
 from kvcluster.server.http1 import Http1
-from kvcluster.server.origin_check import PageRules
+from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.wire import WireLimits
 
 log = logging.getLogger(__name__)
@@ -33,7 +33,7 @@ TURN_REQUESTS = 1000
 """Limit of frames and messages of a connection handled in one turn of the event loop: some tens of milliseconds."""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection (RFC 8446, 5.1)."""
-ACCEPT_PAUSE_S = 1.0
+ACCEPT_BACKOFF_S = 1.0
 GOODBYE_S = 0.5
 """How long a stopping port waits for clients to read the pending output."""
 
@@ -113,7 +113,7 @@ def max_message_bytes(driver: Driver) -> int:
 
 
 class MixedServer:
-    """Accepts connections with and without TLS on one socket; the first byte shows which it is."""
+    """Accepts TLS and plaintext connections on one socket, and tells them apart by the first byte (like cmux)."""
 
     def __init__(self, listening: socket.socket, factory: Callable[[], asyncio.BaseProtocol], context: Any) -> None:
         """context: the ssl.SSLContext."""
@@ -135,7 +135,7 @@ class MixedServer:
                 accepted, _ = await self._loop.sock_accept(self._listening)
             except OSError as error:  # too many open files: some may be closed soon
                 log.warning("cannot accept a connection: %s", error.strerror)
-                await asyncio.sleep(ACCEPT_PAUSE_S)
+                await asyncio.sleep(ACCEPT_BACKOFF_S)
                 continue
             self._tasks.start(self._serve(accepted))
 
@@ -173,9 +173,9 @@ class ClientListener:
         self,
         driver: Driver,
         services: RpcServices | None = None,
-        tls: ServerTls | None = None,
+        tls: ReloadingTls | None = None,
         *,
-        pages: PageRules = PageRules(),  # noqa: B008 - an immutable value
+        origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         serves_gateway: bool = True,
         max_concurrent_streams: int = 0,
     ) -> None:
@@ -187,7 +187,7 @@ class ClientListener:
             driver.on_tick.append(services.tick)
         self._services = services
         build = partial(
-            Http1, driver, services.methods, self._metrics, pages, max_message_bytes=max_message_bytes(driver)
+            Http1, driver, services.methods, self._metrics, origin_policy, max_message_bytes=max_message_bytes(driver)
         )
         self._http1 = build(serves_gateway=serves_gateway)
         self._http1_without_gateway = build(serves_gateway=False)
@@ -239,7 +239,7 @@ class ClientListener:
         return MemberMetrics(self._driver, self.port, self._services).expose()
 
     async def stop(self) -> None:
-        """Closes the port. Clients are told to disconnect; their connections are aborted after GOODBYE_S. Safe to call twice."""
+        """Closes the port. Clients are told to disconnect; their connections are aborted after GOODBYE_S. Idempotent."""
         while self._socket_paths:  # before closing the sockets, because another server may use the path after that
             remove_file(self._socket_paths.pop())
         for server in self._servers:

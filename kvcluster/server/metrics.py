@@ -17,8 +17,8 @@ from kvcluster.peer import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
-from kvcluster.timing.histogram import DISK_LIMITS_S, Durations
-from kvcluster.watch import State
+from kvcluster.timing.histogram import DISK_LIMITS_S, Histogram
+from kvcluster.watch import WatcherState
 from kvcluster.wire import BIDI, UNARY, codes
 
 _KINDS = {UNARY: "unary", BIDI: "bidi_stream"}
@@ -52,10 +52,10 @@ class MemberMetrics:
                 yield GaugeMetricFamily(_OF_PROCESS[family.name], family.documentation, family.samples[0].value)
         disk = self._driver.disk
         for name, text, times in (
-            ("etcd_disk_wal_fsync_duration_seconds", "Writes of the log.", disk and disk.sync_times),
+            ("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fsyncs.", disk and disk.sync_times),
             ("etcd_disk_backend_commit_duration_seconds", "Writes of snapshots.", disk and disk.snapshot_times),
         ):
-            times = times or Durations(DISK_LIMITS_S)
+            times = times or Histogram(DISK_LIMITS_S)
             yield HistogramMetricFamily(name, text, buckets=times.buckets(), sum_value=times.sum_s)
         ranges = HistogramMetricFamily("etcd_server_range_duration_seconds", "Reads.", labels=["success"])
         times = self._services.range_times
@@ -92,7 +92,7 @@ class MemberMetrics:
             ("etcd_server_has_leader", "Whether this member knows a leader.", int(member.leader != 0)),
             ("etcd_server_is_leader", "Whether this member is the leader.", int(member.is_leader)),
             ("etcd_server_is_learner", "Whether this member is a learner.", int(member.is_learner)),
-            ("etcd_server_proposals_pending", "Requests that have no answer yet.", member.pending_count),
+            ("etcd_server_proposals_pending", "Requests that have no response yet.", member.pending_count),
             ("etcd_mvcc_db_total_size_in_bytes", "Bytes of the replicated state.", member.applier.state.size_bytes),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
@@ -112,7 +112,7 @@ class MemberMetrics:
             (
                 "etcd_debugging_mvcc_slow_watcher_total",
                 "Watchers that are behind.",
-                member.hub.count(State.UNSYNCED),
+                member.hub.count(WatcherState.UNSYNCED),
             ),
             ("etcd_debugging_lease_total", "Leases.", len(member.lessor)),
             # Gauges, because the names of counters would end with _total.
@@ -149,14 +149,14 @@ class MemberMetrics:
         """The other members, with their ids in hexadecimal."""
         member, peers = self._driver.member, self._driver.peers
         known = GaugeMetricFamily("etcd_network_known_peers", "All members.", labels=_PAIR)
-        for id in member.membership.seats:
+        for id in member.membership.members:
             known.add_metric([f"{member.id:x}", f"{id:x}"], 1)
         yield known
         if not isinstance(peers, TcpPeerTransport):
             return
         active = GaugeMetricFamily("etcd_network_active_peers", "Whether a member is connected.", labels=_PAIR)
         lost = CounterMetricFamily("etcd_network_disconnected_peers", "Connections that were lost.", labels=_PAIR)
-        for id in member.membership.seats:
+        for id in member.membership.members:
             if id != member.id:
                 active.add_metric([f"{member.id:x}", f"{id:x}"], peers.is_up(id))
                 lost.add_metric([f"{member.id:x}", f"{id:x}"], peers.lost_links[id])

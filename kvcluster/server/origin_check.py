@@ -1,9 +1,11 @@
-"""Protects the HTTP/1.1 port from web pages: any page in a browser on this machine can send requests to 127.0.0.1.
+"""Origin and Host checks against CSRF and DNS rebinding, because any site in a local browser can reach 127.0.0.1.
 
-Origin    pages of other origins are rejected unless --cors allows them: they could write even without reading the responses.
-          A page's own name that points at this server counts as another origin, on every address.
-Host      on a loopback address only names of this machine, advertised names and those in --host-whitelist are accepted.
-          Otherwise a page could point its own domain name at 127.0.0.1 (DNS rebinding). TLS prevents that by itself.
+Origin    Cross-origin requests are rejected unless --cors allows them: they could write even without reading the
+          response. A foreign domain that resolves to this server counts as another origin, on every address.
+Host      On a loopback address only localhost names, advertised names and those in --host-whitelist are accepted.
+          Otherwise a site could point its own domain at 127.0.0.1 (DNS rebinding). TLS prevents that by itself.
+
+Upstream: the access controller of server/embed/serve.go.
 """
 
 from __future__ import annotations
@@ -15,24 +17,30 @@ from urllib.parse import urlsplit
 
 
 def host_names(urls: Iterable[str]) -> tuple[str, ...]:
-    """The host names of URLs, for PageRules.advertised_hosts."""
+    """The host names of URLs, for OriginPolicy.advertised_hosts."""
     return tuple(name for name in (urlsplit(url).hostname for url in urls) if name)
 
 
-class PageRules(NamedTuple):
-    """cors: origins whose pages may send requests ("*": all). host_whitelist: names accepted in the Host header of plaintext
-    requests ("*": any; empty: any, except on a loopback address). advertised_hosts: names that are also accepted there."""
+class OriginPolicy(NamedTuple):
+    """Which browser requests the server accepts.
+
+    Attributes:
+        cors: The allowed origins. "*" allows all.
+        host_whitelist: The allowed Host headers of plaintext requests. "*" allows any. Empty allows any, except on a
+            loopback address.
+        advertised_hosts: Names that are also allowed on a loopback address.
+    """
 
     cors: tuple[str, ...] = ()
     host_whitelist: tuple[str, ...] = ()
     advertised_hosts: tuple[str, ...] = ()
 
     def reject(self, request: Any) -> tuple[int, str] | None:
-        """(status, text) to reject the request with, or None."""
+        """(status, message) to reject the request with, or None."""
         return self._reject_host(request) or self._reject_origin(request)
 
     def _reject_host(self, request: Any) -> tuple[int, str] | None:
-        """(status, text) to reject the request with, or None if the Host header is acceptable."""
+        """(status, message) to reject the request with, or None if the Host header is acceptable."""
         known = self.host_whitelist
         host = _host_of(request.headers.get("Host", ""))
         if "*" in known or host in known or not host or request.secure:
@@ -43,11 +51,11 @@ class PageRules(NamedTuple):
         if known:  # the status that etcd uses
             return 421, f'the Host "{host}" is not in --host-whitelist'
         if is_local:
-            return 403, f'the Host "{host}" is not a name of this machine; to accept it, add it to --host-whitelist'
+            return 403, f'the Host "{host}" is not a name of localhost; to accept it, add it to --host-whitelist'
         return None
 
     def _reject_origin(self, request: Any) -> tuple[int, str] | None:
-        """(status, text) to reject the request with, or None if it does not come from a web page, or if --cors allows it."""
+        """Returns (status, message) for a rejection, or None if it is not a cross-origin request or --cors allows it."""
         origin = request.headers.get("Origin")
         allowed = self.cors
         if origin is None or "*" in allowed or origin in allowed:
@@ -95,7 +103,7 @@ def _address_of(request: Any) -> str:
 
 
 def _find_address(host: str) -> IPv4Address | IPv6Address | None:
-    """The IP address that the text is, or None for a name."""
+    """The IP address that `host` spells, or None for a name."""
     try:
         return ip_address(host.removeprefix("::ffff:"))  # an IPv6 socket shows IPv4 clients with this prefix
     except ValueError:

@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from kvcluster.wire import HIGH_WATER_BYTES, LOW_WATER_BYTES, Metadata, StreamHandler, codes
+from kvcluster.wire import HIGH_WATER_BYTES, LOW_WATER_BYTES, Metadata, ServerStreamHandler, codes
 
 
 class QueuedCall:
-    """`answers` yields the responses, then None; `status` then contains the result of the call.
+    """`responses` yields the responses, then None; `status` then contains the result of the call.
 
     A response is a sequence of chunks to concatenate. While it waits, it shares them with the store and with other calls.
     """
@@ -24,7 +24,7 @@ class QueuedCall:
         self.is_active = True
         self.buffered_bytes = 0
         self.status: tuple[int, str] = (codes.OK, "")
-        self.answers: asyncio.Queue[tuple[bytes, ...] | None] = asyncio.Queue()
+        self.responses: asyncio.Queue[tuple[bytes, ...] | None] = asyncio.Queue()
         self._is_slow = False
         self._on_cancel: Callable[[], object] | None = None
 
@@ -42,13 +42,13 @@ class QueuedCall:
         if self.is_active:
             self.buffered_bytes += sum(map(len, chunks))
             self._is_slow = self._is_slow or self.buffered_bytes > HIGH_WATER_BYTES
-            self.answers.put_nowait(chunks)
+            self.responses.put_nowait(chunks)
 
     def finish(self, code: int = codes.OK, text: str = "") -> None:
         if self.is_active:
             self.is_active = False
             self.status = (code, text)
-            self.answers.put_nowait(None)
+            self.responses.put_nowait(None)
 
     # ---- for the coroutine that writes the responses ----
 
@@ -60,7 +60,7 @@ class QueuedCall:
         self._is_slow = False
         return True
 
-    def abandon(self, handler: StreamHandler | None = None) -> bool:
+    def abandon(self, handler: ServerStreamHandler | None = None) -> bool:
         """Cancels the call, because the client has disconnected. Returns False if the service has ended it already."""
         if not self.is_active:
             return False

@@ -1,4 +1,4 @@
-"""Restores a snapshot of etcd, or of this store, as the data of a member of a new cluster."""
+"""Restores an etcd or kvcluster snapshot into a new member's data directory (upstream: etcdutl snapshot restore)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SECTOR_BYTES = 512
 
 
 def check_hash(file: bytes, *, skip: bool = False) -> bytes:
-    """Returns the database in a file that `snapshot save` wrote, or of a snapshot in a data directory. Raises CorruptSnapshotError.
+    """Returns the database in a `snapshot save` file, or in a data directory's snapshot. Raises CorruptSnapshotError.
 
     skip: do not compare its hash, and accept a database without one, such as a copy of etcd's file `db`.
     """

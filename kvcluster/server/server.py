@@ -1,8 +1,8 @@
-"""A server: one member with its driver, its client port and its connections to the other members.
+"""The server: one member with its driver, client listeners and peer transport (upstream: server/embed/etcd.go).
 
     start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ serve clients
     ready: a leader is known, and the cluster has this member's name and client URLs
-    stop:  hand the leadership over, accept no connections, fail everything that waits with "server stopped", close the sockets
+    stop:  transfer leadership, accept no connections, fail everything that waits with "server stopped", close the sockets
 
 Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
 """
@@ -22,16 +22,16 @@ from kvcluster.peer import PeerSecret, TcpPeerTransport, read_secret
 from kvcluster.process.listening import is_unix_socket
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import AuthOptions, RpcServices
-from kvcluster.security.tls import ServerTls, build_peer_client_context
+from kvcluster.security.tls import ReloadingTls, build_peer_client_context
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.driver import Driver
 from kvcluster.server.joining import build_joining_config, common_fields, describe_membership
 from kvcluster.server.listener import ClientListener, bind, bind_url, max_message_bytes, remove_file, url_of
-from kvcluster.server.origin_check import PageRules, host_names
+from kvcluster.server.origin_check import OriginPolicy, host_names
 
-HAND_OVER_S = 0.5
-"""How long a stopping leader waits until another member leads; the whole process has less than two seconds to end."""
+LEADER_TRANSFER_S = 0.5
+"""How long a stopping leader waits until another member leads; the whole process has less than two seconds to exit."""
 
 
 def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig:
@@ -50,7 +50,7 @@ def _addresses(records: Iterable[MemberRecord]) -> dict[int, tuple[tuple[str, in
 
 
 class Server:
-    """See the module."""
+    """Starts and stops one member with all its sockets."""
 
     def __init__(self, config: ServerConfig) -> None:
         """Raises ConfigError."""
@@ -61,8 +61,8 @@ class Server:
         self._directory: DataDir | None = None
         self._listener: ClientListener | None = None
         self._grpcio: object | None = None
-        self._client_tls: ServerTls | None = None
-        self._peer_tls: ServerTls | None = None
+        self._client_tls: ReloadingTls | None = None
+        self._peer_tls: ReloadingTls | None = None
         self._peer_context: Any = None
         self._peer_secret: PeerSecret | None = None
         self._peers: TcpPeerTransport | None = None
@@ -81,7 +81,7 @@ class Server:
 
     @property
     def failed(self) -> asyncio.Future[None]:
-        """Gets the error that ended the server: another member rejects it (PeerRejectedError), or a bug. `stop` cancels it, so
+        """Gets the error that stopped the server: another member rejects it (PeerRejectedError), or a bug. `stop` cancels it, so
         await it with asyncio.shield."""
         return self.driver.failed
 
@@ -116,7 +116,7 @@ class Server:
             url_of(listening, "https" if is_https(url) else "http")
             for listening, url in zip(sockets, config.listen_client_urls, strict=True)
         )
-        self._client_tls = ServerTls(config.client_tls) if config.client_tls.is_on else None
+        self._client_tls = ReloadingTls(config.client_tls) if config.client_tls.is_on else None
         self._peer_context = build_peer_client_context(config.peer_tls) if config.peer_tls.is_on else None
         self._peer_secret = read_secret(config.peer_secret_file) if config.peer_secret_file else None
         self.client_url = urls[0]
@@ -167,7 +167,7 @@ class Server:
             self.driver,
             services,
             self._client_tls,
-            pages=PageRules(config.cors, config.host_whitelist, host_names(config.advertise_client_urls)),
+            origin_policy=OriginPolicy(config.cors, config.host_whitelist, host_names(config.advertise_client_urls)),
             serves_gateway=config.enable_grpc_gateway,
             max_concurrent_streams=config.max_concurrent_streams,
         )
@@ -203,7 +203,7 @@ class Server:
         self._observe_membership()  # a snapshot may have other members than the configuration
         tls = self.config.peer_tls
         if tls.is_on:
-            self._peer_tls = ServerTls(tls, self._peer_context)
+            self._peer_tls = ReloadingTls(tls, self._peer_context)
             driver.on_tick.append(self._peer_tls.tick)
         for url in self.config.listen_peer_urls:
             address = parse_url("listen-peer-urls", url)
@@ -219,7 +219,7 @@ class Server:
         member = self.member
         if member.is_removed:
             self.driver.fail_soon(MemberRemovedError())
-        elif self._peers is not None and member.membership.seats:
+        elif self._peers is not None and member.membership.members:
             self._peers.set_peers(_addresses(member.members()), member.membership.removed)
 
     async def _campaign_first(self, peers: TcpPeerTransport, others: list[int]) -> None:
@@ -263,11 +263,11 @@ class Server:
         finally:
             waiting.cancel()
 
-    async def _hand_over(self, peers: TcpPeerTransport) -> None:
+    async def _transfer_leadership(self, peers: TcpPeerTransport) -> None:
         """Transfers the leadership before stopping, so that no election timeout is needed. Takes at most HAND_OVER_S."""
         member = self.member
         try:
-            async with asyncio.timeout(HAND_OVER_S):
+            async with asyncio.timeout(LEADER_TRANSFER_S):
                 while successor := member.leadership.find_successor(peers.is_up):
                     member.leadership.move(successor, lambda error: None)
                     self.driver.wake()
@@ -276,11 +276,11 @@ class Server:
             pass
 
     async def stop(self) -> None:
-        """Safe to call twice, and after a failed start."""
+        """Stops the server gracefully. Idempotent, and safe after a failed start."""
         if self._campaigning is not None:
             self._campaigning.cancel()
         if self._peers is not None:
-            await self._hand_over(self._peers)
+            await self._transfer_leadership(self._peers)
         if self._driver is not None:
             self._driver.stop()
         if self._peers is not None:  # before the clients' connections, which take longer: the others notice it at once

@@ -17,11 +17,11 @@ from kvcluster.security.trust import build_client_context, load_ca_bundle
 CONNECT_TIMEOUT_S = 5.0
 READ_BUFFER_BYTES = 1024 * 1024
 PROBLEMS = (aiohttp.ClientError, TimeoutError, OSError)
-"""Exceptions of a request that got no answer."""
+"""Exceptions of a request that got no response."""
 
 
 class Rejected(LoadError):
-    """An answer with a status of 400 or above."""
+    """A response with a status of 400 or above."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -65,7 +65,7 @@ class Api:
     async def request(
         self, method: str, path: str, body: Any = None, *, content_type: str = "application/json", server: int = 0
     ) -> Mapping[str, Any]:
-        """Returns the decoded JSON object. Raises Rejected, and LoadError if no answer came."""
+        """Returns the decoded JSON object. Raises Rejected, and LoadError if no response arrived."""
         url = self._urls[server % len(self._urls)]
         timeout = aiohttp.ClientTimeout(total=self._timeout_s, sock_connect=CONNECT_TIMEOUT_S)
         try:
@@ -81,7 +81,7 @@ class Api:
         try:
             return dict(json.loads(payload))
         except (ValueError, TypeError):
-            raise LoadError(f"{url}{path} does not answer in JSON: is it an API server?") from None
+            raise LoadError(f"{url}{path} did not respond with JSON: is it an API server?") from None
 
     async def open_watch(self, path: str, *, server: int = 0) -> aiohttp.ClientResponse:
         """Opens a watch; the response yields its lines. Raises like `request`."""
@@ -105,7 +105,7 @@ def base_url(endpoint: str) -> str:
 
 def unreachable(url: str, error: BaseException) -> str:
     if isinstance(error, TimeoutError):
-        return f"{url} does not answer in time"
+        return f"{url} did not respond in time"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return f"{url}: its certificate is not trusted: {error.certificate_error}"
     if isinstance(error, aiohttp.ClientConnectorError):
@@ -114,7 +114,7 @@ def unreachable(url: str, error: BaseException) -> str:
 
 
 def error_text(status: int, payload: bytes) -> str:
-    """The error text for a response: its HTTP status, and the message of the Status object or the beginning of the body."""
+    """The error message for a response: its HTTP status, and the message of the Status object or the beginning of the body."""
     try:
         message = json.loads(payload)["message"]
     except (ValueError, KeyError, TypeError):

@@ -1,9 +1,9 @@
-"""The informers of one worker: each lists, watches from the list's resourceVersion, and watches again when a watch ends.
+"""Simulated informers: each lists, watches from the list's resourceVersion, and re-watches when the watch closes.
 
-    list ─▶ watch ─▶ lines … ─▶ the server ends it (all do after some minutes) ─▶ watch from the last version seen
+    list ─▶ watch ─▶ lines … ─▶ the server closes it (all do after some minutes) ─▶ watch from the last version seen
                         └─ the connection breaks: the run is interrupted
 
-If that version has been compacted (410), the informer does not list again: the missed events are counted as lost.
+If that version has been compacted (410), the informer does not relist: the missed events are counted as lost.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.kube.api import PROBLEMS, Api, unreachable
 from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
 from kvcluster.bench.kube.objects import collection_path
-from kvcluster.bench.watching import BatchMemo, EventReader, Watchers, Written
-from kvcluster.bench.workloads import Context
-from kvcluster.process.tasks import end_tasks
+from kvcluster.bench.watching import BatchMemo, EventReader, Watchers, WriteReport
+from kvcluster.bench.workloads import WorkerContext
+from kvcluster.process.tasks import cancel_tasks
 
 
 class Informers(EventReader):
     """The informers of one worker. Each counts as one stream. numbers: their numbers among all informers of the run."""
 
-    def __init__(self, context: Context, numbers: range) -> None:
+    def __init__(self, context: WorkerContext, numbers: range) -> None:
         plan = context.plan
         super().__init__(context, watchers=len(numbers), streams=len(numbers))
         since_ns = context.now_ns()
@@ -82,14 +82,14 @@ class Informers(EventReader):
 
         return make_receiver(self.memo, self.deliveries, self._watchers, number, on_other)
 
-    def _expected(self, written: Written) -> int:
+    def _expected(self, written: WriteReport) -> int:
         return len(self._numbers) * (written.puts - len(written.failed))
 
-    def _missing(self, written: Written) -> int:
+    def _missing(self, written: WriteReport) -> int:
         expected = written.puts - len(written.failed)
         return sum(max(expected - count, 0) for count in self._watchers.counts[1:])
 
     async def close(self) -> None:
-        await end_tasks(self._tasks)
+        await cancel_tasks(self._tasks)
         if self._api is not None:
             await self._api.close()

@@ -1,4 +1,4 @@
-"""Parses the lines of a Kubernetes watch into batches. All informers receive the same lines, so each is parsed once.
+"""Parses the JSON lines of a Kubernetes watch into batches, once for all informers.
 
 Only events of objects that this run wrote are counted: their stamp is not older than the run. A deletion carries the stamp of the
 last write, so it is recognized but has no latency. Deleting a pod first sets its deletionTimestamp; that extra event is not
@@ -19,7 +19,7 @@ EVENTS = ("ADDED", "MODIFIED", "DELETED")
 def make_receiver(
     memo: BatchMemo, deliveries: Deliveries, watchers: Watchers, number: int, on_other: Callable[[bytes], object]
 ) -> Callable[[bytes], None]:
-    """Returns the function that informer `number` calls with received bytes, split anywhere. on_other gets lines that are no
+    """Returns the function that informer `number` calls with received bytes, split anywhere. on_other gets lines that are not
     events."""
     rest = b""
     find, deliver = memo.find, deliveries.deliver
@@ -53,8 +53,8 @@ def parse_line(line: bytes, since_ns: int) -> Batch | None:
     except (ValueError, KeyError, TypeError):
         return None
     stamp = read_stamp_text((metadata.get("annotations") or {}).get(STAMP))
-    is_mark = event["type"] == "MODIFIED" and "deletionTimestamp" in metadata
-    if stamp is None or stamp[0] < since_ns or is_mark:
+    is_terminating = event["type"] == "MODIFIED" and "deletionTimestamp" in metadata
+    if stamp is None or stamp[0] < since_ns or is_terminating:
         return Batch((), (), ())
     return Batch((revision,), (b"",), () if event["type"] == "DELETED" else (stamp[0],), len(line))
 

@@ -20,7 +20,7 @@ SELECTOR = f"labelSelector={LABEL}%3Dtrue"
 CYCLE = ("create", "update", "update", "delete")
 
 
-class Resource(NamedTuple):
+class BenchResource(NamedTuple):
     group_path: str
     api_version: str
     kind: str
@@ -28,10 +28,10 @@ class Resource(NamedTuple):
 
 
 RESOURCES = {
-    "configmaps": Resource("/api/v1", "v1", "ConfigMap", {}),
-    "secrets": Resource("/api/v1", "v1", "Secret", {}),
-    "leases": Resource("/apis/coordination.k8s.io/v1", "coordination.k8s.io/v1", "Lease", {"spec": {}}),
-    "pods": Resource(
+    "configmaps": BenchResource("/api/v1", "v1", "ConfigMap", {}),
+    "secrets": BenchResource("/api/v1", "v1", "Secret", {}),
+    "leases": BenchResource("/apis/coordination.k8s.io/v1", "coordination.k8s.io/v1", "Lease", {"spec": {}}),
+    "pods": BenchResource(
         "/api/v1",
         "v1",
         "Pod",
@@ -41,7 +41,7 @@ RESOURCES = {
 }
 
 
-def find_resource(name: str) -> Resource:
+def find_resource(name: str) -> BenchResource:
     """Raises LoadError."""
     if name not in RESOURCES:
         raise LoadError(f"resource must be one of {', '.join(RESOURCES)}, not {name!r}")

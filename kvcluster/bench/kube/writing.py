@@ -1,4 +1,4 @@
-"""Writes Kubernetes objects for a load test: creates, updates and deletes them (objects.py) in the order of watching/writer.py.
+"""The writer of the kube-watch workload: creates, updates and deletes objects (objects.py, watching/writer.py).
 
 Writes of the same object wait for each other. Objects left over from an earlier run are deleted before the run, those of this run
 after it; the namespace stays.
@@ -13,20 +13,20 @@ from typing import Any
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.kube.api import Api, Rejected
 from kvcluster.bench.kube.objects import SELECTOR, build_object, build_patch, collection_path, object_name, verb_of
-from kvcluster.bench.watching import Done, Writer, wait_readers
-from kvcluster.bench.workloads import Context, Workload
-from kvcluster.process.tasks import Tasks, end_tasks
+from kvcluster.bench.watching import Done, StampedWriter, wait_readers
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.process.tasks import Tasks, cancel_tasks
 
 MERGE_PATCH = "application/merge-patch+json"
 GONE_POLL_S = 0.05
 
 
-class ObjectWriter(Workload):
-    def __init__(self, context: Context, readers: int) -> None:
+class ObjectWriter(BenchWorkload):
+    def __init__(self, context: WorkerContext, readers: int) -> None:
         plan = context.plan
         self._context = context
         self._readers = readers
-        self._writer = Writer(context, self._write)
+        self._writer = StampedWriter(context, self._write)
         self._path = collection_path(plan.resource, plan.namespace)
         self._locks = [asyncio.Lock() for _ in range(plan.objects)]
         self._tasks = Tasks()
@@ -43,10 +43,10 @@ class ObjectWriter(Workload):
             if rejected.status != 409:  # it exists already, even if creating it is not allowed
                 await self._api.request("GET", f"/api/v1/namespaces/{plan.namespace}")
         if plan.resource == "pods":
-            await self._give_account(self._api)
+            await self._create_service_account(self._api)
         await self._clear(self._api)
 
-    async def _give_account(self, api: Api) -> None:
+    async def _create_service_account(self, api: Api) -> None:
         """Pods need the namespace's service account `default`, which a controller creates with delay, if one runs."""
         account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
         try:
@@ -99,7 +99,7 @@ class ObjectWriter(Workload):
         return self._writer.share()
 
     async def close(self) -> None:
-        await end_tasks(self._tasks)
+        await cancel_tasks(self._tasks)
         if self._api is not None:
             with contextlib.suppress(LoadError):
                 await self._clear(self._api)

@@ -1,19 +1,19 @@
-"""Reports of load tests: text for a terminal, CSV, plots as PNG or in an HTML page, and the comparison of two results.
+"""Load test reports: terminal output, CSV, plots as PNG or HTML, and comparisons of results.
 
 Every function takes the result as JSON (Result.to_json(), or a file written by --json), so old files can be shown too. Plots need
 matplotlib.
 """
 
 from kvcluster.bench.report.compare import compare, compare_text
-from kvcluster.bench.report.figures import (
-    Condition,
-    ConditionError,
+from kvcluster.bench.report.html import build_html
+from kvcluster.bench.report.metrics import (
+    FailCondition,
+    FailConditionError,
     build_csv,
     encode_json,
     parse_condition,
     read_result,
     read_runs,
 )
-from kvcluster.bench.report.html import build_html
 from kvcluster.bench.report.plots import check_plots, draw_png
 from kvcluster.bench.report.text import build_text

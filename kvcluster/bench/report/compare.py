@@ -1,4 +1,4 @@
-"""Compares two sides, each with one run or several: the median and the spread of every figure that all runs have.
+"""A/B comparison of load test results, by the median and spread of each metric over one or more runs.
 
 A difference counts only if it is larger than the spread: if the worst run of one side is better than the best run of the other.
 """
@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any, NamedTuple
 
-from kvcluster.bench.report.figures import FIGURES, figures_of, show
+from kvcluster.bench.report.metrics import METRICS, metrics_of, show
 
 SAME = 0.02
 """Ratios this close to 1 count as equal: runs of the same server differ by more than that."""
@@ -18,7 +18,7 @@ Runs = Sequence[Mapping[str, Any]]
 
 
 class Spread(NamedTuple):
-    """One figure of all runs of a side."""
+    """One metric over all runs of a side."""
 
     lowest: float
     median: float
@@ -31,7 +31,9 @@ class Spread(NamedTuple):
 
 
 class Row(NamedTuple):
-    """ratio: of the medians, b / a; None if that of a is 0. verdict: better, worse, same, or ""."""
+    """One compared metric. `ratio` is median b / median a, or None if a is 0. `verdict` is better, worse, same or
+    empty.
+    """
 
     name: str
     a: Spread
@@ -41,7 +43,7 @@ class Row(NamedTuple):
 
 
 def compare(a: Runs, b: Runs) -> list[Row]:
-    """a, b: the results of one side each, at least one."""
+    """Compares the runs of two sides, each with at least one run."""
     spreads_a, spreads_b = _spreads(a), _spreads(b)
     return [
         Row(name, spreads_a[name], spreads_b[name], *_judge(name, spreads_a[name], spreads_b[name]))
@@ -51,13 +53,13 @@ def compare(a: Runs, b: Runs) -> list[Row]:
 
 
 def _spreads(runs: Runs) -> dict[str, Spread]:
-    figures = [figures_of(run) for run in runs]
-    values = {name: [each[name] for each in figures if name in each] for name in figures[0]}
+    metrics = [metrics_of(run) for run in runs]
+    values = {name: [each[name] for each in metrics if name in each] for name in metrics[0]}
     return {name: Spread(min(found), median(found), max(found)) for name, found in values.items()}
 
 
 def _judge(name: str, a: Spread, b: Spread) -> tuple[float | None, str]:
-    better = FIGURES[name].better
+    better = METRICS[name].better
     ratio = b.median / a.median if a.median else (1.0 if not b.median else None)
     if not better:
         return ratio, ""
@@ -69,10 +71,10 @@ def _judge(name: str, a: Spread, b: Spread) -> tuple[float | None, str]:
 
 def compare_text(a: Runs, b: Runs, name_a: str, name_b: str) -> str:
     """The comparison as a table; ends with a newline."""
-    cells = [("figure", name_a, name_b, "ratio", "")]
+    cells = [("metric", name_a, name_b, "ratio", "")]
     for row in compare(a, b):
-        figure = FIGURES[row.name]
-        title = f"{figure.title} ({figure.unit})" if figure.unit else figure.title
+        metric = METRICS[row.name]
+        title = f"{metric.title} ({metric.unit})" if metric.unit else metric.title
         cells.append((title, str(row.a), str(row.b), "–" if row.ratio is None else f"{row.ratio:.2f}", row.verdict))
     widths = [max(len(cell[column]) for cell in cells) for column in range(5)]
     lines = [

@@ -1,4 +1,4 @@
-"""Builds an HTML page with figures, plots, errors and settings of a result. It needs no network and no scripts."""
+"""The HTML report of a result: metrics, plots, errors and settings, in one file without scripts."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from html import escape
 from typing import Any
 
-from kvcluster.bench.report.figures import FIGURES, figures_of, show, surroundings_of
+from kvcluster.bench.report.metrics import METRICS, describe_environment, metrics_of, show
 from kvcluster.bench.report.plots import draw_svgs
 
 _STYLE = """
@@ -43,7 +43,7 @@ def build_html(result: Mapping[str, Any]) -> str:
         f"<title>{escape(title)}</title><style>{_STYLE}</style></head><body>",
         f"<h1>{escape(title)}</h1>",
         f'<p class="when">{escape(servers)} · {escape(str(result.get("started_at", "")))} '
-        f"· {escape(str(result.get('program', '')))}</p>",
+        f"· {escape(str(result.get('tool', '')))}</p>",
     ]
     if result.get("interrupted"):
         parts.append(
@@ -51,7 +51,7 @@ def build_html(result: Mapping[str, Any]) -> str:
         )
     parts += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
     generator = result.get("generator", {})
-    notes = surroundings_of(result)
+    notes = describe_environment(result)
     if "longest_delay_ms" in generator:
         delay = f"{show(generator['longest_delay_ms'])} ms"
         notes.append(f"Longest delay of the load generator itself: {delay}. Latencies contain it.")
@@ -59,7 +59,7 @@ def build_html(result: Mapping[str, Any]) -> str:
         notes.append("The generator was saturated: the server may be faster than this.")
     parts += [f'<p class="note">{escape(note)}</p>' for note in notes]
     parts += ['<h2>Over time</h2><div class="plots">', *draw_svgs(result), "</div>"]
-    parts += ["<h2>Figures</h2>", _figures(result)]
+    parts += ["<h2>Metrics</h2>", _metrics(result)]
     if watch := result.get("watch"):
         parts += ["<h2>Deliveries</h2>", _deliveries(watch)]
     if result["errors"]:
@@ -91,11 +91,11 @@ def _card(value: str, name: str) -> str:
     return f'<div class="card"><b>{escape(value)}</b><span>{escape(name)}</span></div>'
 
 
-def _figures(result: Mapping[str, Any]) -> str:
+def _metrics(result: Mapping[str, Any]) -> str:
     rows = [("operations", f"{result.get('operations', 0):,}"), ("measured for", f"{result['duration_s']:,.3f} s")]
-    for name, value in figures_of(result).items():
-        figure = FIGURES[name]
-        rows.append((escape(figure.title), escape(f"{show(value)} {figure.unit}".rstrip())))
+    for name, value in metrics_of(result).items():
+        metric = METRICS[name]
+        rows.append((escape(metric.title), escape(f"{show(value)} {metric.unit}".rstrip())))
     return _table(rows)
 
 

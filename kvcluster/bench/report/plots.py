@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.bench.recorder import decode_histogram
-from kvcluster.bench.report.figures import surroundings_of
+from kvcluster.bench.report.metrics import describe_environment
 from kvcluster.errors import ConfigError
 
 BLUE = "#2f6fb4"
@@ -143,7 +143,7 @@ def draw_png(result: Mapping[str, Any], path: Path) -> None:
     if not plots:
         all_axes[0][0].text(0.5, 0.5, "nothing was measured", ha="center")
         all_axes[0][0].axis("off")
-    figure.text(0.01, 0.01, "; ".join(surroundings_of(result)), fontsize=7, color=GREY)
+    figure.text(0.01, 0.01, "; ".join(describe_environment(result)), fontsize=7, color=GREY)
     figure.tight_layout(rect=(0, 0.03, 1, 1))
     try:
         figure.savefig(path, dpi=110, format="png")

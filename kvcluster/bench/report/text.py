@@ -1,4 +1,4 @@
-"""Builds the text report of a result, in the order of etcd's `benchmark`: summary, histogram, latency distribution, errors."""
+"""The terminal report of a result, laid out like etcd's `benchmark`: summary, histogram, distribution, errors."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from kvcluster.bench.recorder import cells_of, decode_histogram
-from kvcluster.bench.report.figures import FIGURES, figures_of, show, surroundings_of
+from kvcluster.bench.report.metrics import METRICS, describe_environment, metrics_of, show
 
 BAR_WIDTH = 40
 ROWS = 10
 DISTRIBUTION = (10, 25, 50, 75, 90, 95, 99, 99.9, 99.99)
-WATCH_FIGURES = ("puts_per_s", "fan_out", "events_per_response", "skew_p99_ms", "lag_p99", "lost", "duplicates",
+WATCH_METRICS = ("puts_per_s", "fan_out", "events_per_response", "skew_p99_ms", "lag_p99", "lost", "duplicates",
                  "out_of_order")  # fmt: skip
 
 
@@ -37,16 +37,16 @@ def build_text(result: Mapping[str, Any]) -> str:
     if result.get("histogram"):
         lines += _histogram(decode_histogram(result["histogram"]))
     if watch := result.get("watch"):
-        figures = figures_of(result)
+        metrics = metrics_of(result)
         lines += [
             "",
             f"Watch: {show(watch['watchers'])} watchers on {show(watch['streams'])} streams, {show(watch['puts'])} puts, "
             f"{show(watch['delivered'])} of {show(watch['expected'])} events delivered",
             *_rows(
                 *(
-                    (FIGURES[name].title, f"{show(figures[name])} {FIGURES[name].unit}".rstrip())
-                    for name in WATCH_FIGURES
-                    if name in figures
+                    (METRICS[name].title, f"{show(metrics[name])} {METRICS[name].unit}".rstrip())
+                    for name in WATCH_METRICS
+                    if name in metrics
                 )
             ),
         ]
@@ -87,7 +87,7 @@ def _histogram(histogram: Any) -> list[str]:
 
 
 def _machines(result: Mapping[str, Any]) -> list[str]:
-    lines = ["", *surroundings_of(result)]
+    lines = ["", *describe_environment(result)]
     if generator := result.get("generator"):
         share = f"{generator['cpu_share']:.0%} of a core in the busiest of {generator['workers']} workers"
         lines += [f"Generator: {generator['cpu_s']:.2f} s of CPU, {share}"]

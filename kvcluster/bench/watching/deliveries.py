@@ -1,4 +1,4 @@
-"""Checks and measures watch deliveries: lost, duplicate and reordered events, latency, lag, and spread between watchers.
+"""Verifies and measures watch deliveries: lost, duplicate and reordered events, latency, lag and skew.
 
     Watchers     for each watcher the last revision seen and the number of events: detects lost, duplicate and reordered events
     Deliveries   for each process: latencies, lag, spread and late events; computed once per turn (one read of a socket) for all
@@ -37,7 +37,7 @@ class Watchers:
 
 
 class Deliveries:
-    """See the module. Latencies go to `recorder`; times are those of `now_ns`."""
+    """The delivery statistics of one process. Latencies go to `recorder`, measured with `now_ns`."""
 
     def __init__(self, recorder: Recorder, now_ns: Callable[[], int]) -> None:
         self.high = 0
@@ -122,7 +122,7 @@ class Deliveries:
             self.touch(batch)
 
     def end_turn(self) -> None:
-        """Computes the figures of everything that this turn delivered."""
+        """Computes the metrics of everything that this turn delivered."""
         touched, now_ns = self._touched, self._turn_ns
         if not touched:
             return

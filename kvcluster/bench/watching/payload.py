@@ -1,4 +1,4 @@
-"""Decodes WatchResponses without protobuf, for speed: the watch id, and the event bytes that many watchers share.
+"""A fast path that decodes WatchResponses without protobuf: the watch ID, and the shared event bytes.
 
     0a len header | 10 watch id | 5a len event  5a len event …
                                   └── body: the same bytes for every watcher that receives these events

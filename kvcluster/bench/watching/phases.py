@@ -1,9 +1,9 @@
-"""Coordinates warm-up and end of a watch test between the writer and the readers, with `Context.broadcast` and `Context.inbox`.
+"""Synchronizes the warm-up and measurement phases of a watch benchmark between the writer and the readers.
 
-    reader    reports "ready" ─▶ receives the warm-up ─▶ resets its figures ─▶ reports "ready" ─▶ receives the measured part
-    writer    waits for all readers ─▶ writes the warm-up ─▶ waits for all readers ─▶ writes the measured part
+    reader    reports "ready" ─▶ receives the warm-up ─▶ resets its metrics ─▶ reports "ready" ─▶ receives the measured phase
+    writer    waits for all readers ─▶ writes the warm-up ─▶ waits for all readers ─▶ writes the measured phase
 
-After each part the writer reports what it has written. A reader waits for these events until none has come for QUIET_S.
+After each phase the writer reports what it has written. A reader waits for these events until none has come for QUIET_S.
 
 So nothing of the warm-up is measured, not even its late deliveries. Without a warm-up, its steps are left out.
 """
@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from kvcluster.bench.watching.deliveries import Deliveries
-from kvcluster.bench.workloads import Context
+from kvcluster.bench.workloads import WorkerContext
 
 QUIET_S = 5.0
 """If nothing has come for this long after the last put, the missing events count as lost."""
@@ -25,7 +25,7 @@ STOPPED_QUIET_S = 1.0
 POLL_S = 0.01
 
 
-class Written(NamedTuple):
+class WriteReport(NamedTuple):
     """The writer made puts 0..puts-1 since the run began; `failed` of them may have had no effect."""
 
     puts: int
@@ -33,11 +33,11 @@ class Written(NamedTuple):
     is_last: bool
 
 
-def report_written(context: Context, written: Written) -> None:
+def report_written(context: WorkerContext, written: WriteReport) -> None:
     context.broadcast({"written": [written.puts, list(written.failed), written.is_last]})
 
 
-async def wait_readers(context: Context, readers: int) -> None:
+async def wait_readers(context: WorkerContext, readers: int) -> None:
     """For the writer: waits until all readers are ready for the next phase, or the run is stopped."""
     ready: set[int] = set()
     while len(ready) < readers:
@@ -49,8 +49,11 @@ async def wait_readers(context: Context, readers: int) -> None:
 
 
 async def follow(
-    context: Context, deliveries: Deliveries, missing: Callable[[Written], int], reset: Callable[[Written], object]
-) -> Written | None:
+    context: WorkerContext,
+    deliveries: Deliveries,
+    missing: Callable[[WriteReport], int],
+    reset: Callable[[WriteReport], object],
+) -> WriteReport | None:
     """Runs a reader to its end. Returns what was written in total, or None if the run was stopped before the writer reported it.
 
     missing(written): number of events still expected. reset(written): called at the end of the warm-up.
@@ -69,31 +72,31 @@ async def follow(
         context.broadcast({"ready": context.index})  # the writer must not wait for this reader any more
 
 
-async def _receive_written(context: Context) -> Written | None:
+async def _receive_written(context: WorkerContext) -> WriteReport | None:
     while True:
         message = await _receive(context, STOPPED_QUIET_S)
         if message is None:
             return None
         if "written" in message:
-            return Written(*message["written"])
+            return WriteReport(*message["written"])
 
 
-async def _receive(context: Context, patience_s: float | None) -> Any:
-    """Returns the next message of another worker. After the run was stopped, waits only patience_s (None: not at all) and then
+async def _receive(context: WorkerContext, grace_s: float | None) -> Any:
+    """Returns the next message of another worker. After the run was stopped, waits only grace_s (None: not at all) and then
     returns None."""
     receiving = asyncio.ensure_future(context.inbox.get())
     stopping = asyncio.ensure_future(context.stop.wait())
     try:
         await asyncio.wait((receiving, stopping), return_when=asyncio.FIRST_COMPLETED)
-        if not receiving.done() and patience_s is not None:
-            await asyncio.wait((receiving,), timeout=patience_s)
+        if not receiving.done() and grace_s is not None:
+            await asyncio.wait((receiving,), timeout=grace_s)
         return receiving.result() if receiving.done() else None
     finally:
         receiving.cancel()
         stopping.cancel()
 
 
-async def _settle(context: Context, deliveries: Deliveries, missing: Callable[[], int]) -> None:
+async def _settle(context: WorkerContext, deliveries: Deliveries, missing: Callable[[], int]) -> None:
     """Waits until no event is missing, or none has come for a while. The measured time ends with the last delivery."""
     loop = asyncio.get_running_loop()
     seen, since_s = -1, loop.time()

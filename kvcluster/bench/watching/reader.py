@@ -14,46 +14,46 @@ from kvcluster import pb
 from kvcluster.bench.connections import LoadError, open_channels
 from kvcluster.bench.watching.batch import BatchMemo
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
-from kvcluster.bench.watching.figures import share_of
+from kvcluster.bench.watching.metrics import share_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
-from kvcluster.bench.watching.phases import Written, follow
-from kvcluster.bench.watching.selection import Selection
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.watching.phases import WriteReport, follow
+from kvcluster.bench.watching.selection import KeySelection
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.client import Channel
 from kvcluster.wire import Outcome
 
 WATCH = "/etcdserverpb.Watch/Watch"
 
 
-class EventReader(Workload):
+class EventReader(BenchWorkload):
     """Base class of readers, of any kind of server. watchers, streams: how many this process has."""
 
-    def __init__(self, context: Context, *, watchers: int, streams: int) -> None:
+    def __init__(self, context: WorkerContext, *, watchers: int, streams: int) -> None:
         self.deliveries = Deliveries(context.recorder, context.now_ns)
         self._context = context
         self._sizes = {"watchers": watchers, "streams": streams}
-        self._written: Written | None = None
-        self._before = Written(0, (), False)
+        self._written: WriteReport | None = None
+        self._before = WriteReport(0, (), False)
         """What was written during the warm-up."""
 
     @abstractmethod
-    def _expected(self, written: Written) -> int:
+    def _expected(self, written: WriteReport) -> int:
         """The number of events that all watchers together should have received."""
 
     @abstractmethod
-    def _missing(self, written: Written) -> int:
+    def _missing(self, written: WriteReport) -> int:
         """The number of events that watchers should have received and have not."""
 
     async def run(self) -> None:
         self._written = await follow(self._context, self.deliveries, self._missing, self._reset)
 
-    def _reset(self, written: Written) -> None:
+    def _reset(self, written: WriteReport) -> None:
         self._before = written
         self._context.recorder.begin()
         self.deliveries.begin()
 
     def extra(self) -> dict[str, Any]:
-        """This worker's part of the figures (figures.py). After an aborted run, "expected" is the number of events that came."""
+        """This worker's part of the metrics (metrics.py). After an aborted run, "expected" is the number of events that came."""
         written, expected = self._written, self.deliveries.events
         if written is not None:
             expected = self._expected(written) - self._expected(self._before)
@@ -62,10 +62,17 @@ class EventReader(Workload):
 
 
 class Reader(EventReader):
-    """Streams number `streams` (of the whole run), each with `per_stream` watchers, on `conns` connections."""
+    """Watches etcd on the streams numbered `streams`, each with `per_stream` watchers, over `conns` connections."""
 
     def __init__(
-        self, context: Context, selection: Selection, *, streams: range, per_stream: int, conns: int, offset: int = 0
+        self,
+        context: WorkerContext,
+        selection: KeySelection,
+        *,
+        streams: range,
+        per_stream: int,
+        conns: int,
+        offset: int = 0,
     ) -> None:
         super().__init__(context, watchers=len(streams) * per_stream, streams=len(streams))
         self._memo = BatchMemo(lambda body: self.deliveries.enter(parse_body(body)))
@@ -118,7 +125,7 @@ class Reader(EventReader):
         response = pb.WatchResponse.FromString(payload)
         if response.canceled:
             reason = response.cancel_reason or f"compacted at {response.compact_revision}"
-            self._complain(f"a watcher was cancelled: {reason}")
+            self._report_error(f"a watcher was cancelled: {reason}")
         elif response.created:
             self._created += 1
             if self._created == len(self._streams) * self._per_stream and not self._ready.done():
@@ -129,10 +136,10 @@ class Reader(EventReader):
                 if batch is not None:
                     self.deliveries.deliver(watchers, response.watch_id, batch)
             else:
-                self._context.recorder.fail(f"events for watcher {response.watch_id}, which nobody asked for")
+                self._context.recorder.fail(f"events for watcher {response.watch_id}, which was never created")
 
-    def _complain(self, text: str) -> None:
-        """Before the run: it cannot begin. During the run: counted as an error."""
+    def _report_error(self, text: str) -> None:
+        """Reports a problem: it aborts the setup, or counts as an error during the run."""
         if self._ready.done():
             self._context.recorder.fail(text)
         else:
@@ -147,7 +154,7 @@ class Reader(EventReader):
         else:
             self._ready.set_exception(LoadError(text))
 
-    def _missing(self, written: Written) -> int:
+    def _missing(self, written: WriteReport) -> int:
         expect = self._selection.expected(written.puts, written.failed)
         missing = 0
         for stream, watchers in zip(self._streams, self._watchers, strict=True):
@@ -156,7 +163,7 @@ class Reader(EventReader):
                 missing += max(expect(first + number) - watchers.counts[number], 0)
         return missing
 
-    def _expected(self, written: Written) -> int:
+    def _expected(self, written: WriteReport) -> int:
         expect = self._selection.expected(written.puts, written.failed)
         first = self._streams.start * self._per_stream
         return sum(expect(first + number) for number in range(len(self._streams) * self._per_stream))

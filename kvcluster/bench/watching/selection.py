@@ -17,8 +17,8 @@ from itertools import accumulate
 from kvcluster.client import prefix_end
 
 
-class Selection:
-    """keys: their number. width: digits of a key after its prefix."""
+class KeySelection:
+    """The keys of a watch benchmark. `keys` is their number, and `width` the digits after the prefix."""
 
     def __init__(self, prefix: bytes, watched: str, keys: int, width: int = 8) -> None:
         self.prefix = prefix

@@ -3,8 +3,8 @@
     closed loop   `clients` callers, each with one put in flight; the stamp is the time of sending
     open loop     put i is due at start + i / rate; the stamp is that time, so the latencies show when a server stalls
 
-`write(number, stamp_ns, done)` sends one put and calls done(None) or done(error text) once, perhaps at once. Exactly `total` puts
-are made, because the number of expected events is computed from it.
+`write(number, stamp_ns, done)` sends one put and calls done(None) or done(error message) once, possibly immediately. Exactly
+`total` puts are made, because the number of expected events is computed from it.
 """
 
 from __future__ import annotations
@@ -14,30 +14,30 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from kvcluster.bench.watching.phases import Written, report_written, wait_readers
-from kvcluster.bench.workloads import Context
+from kvcluster.bench.watching.phases import WriteReport, report_written, wait_readers
+from kvcluster.bench.workloads import WorkerContext
 
 Done = Callable[[str | None], None]
 Write = Callable[[int, int, Done], object]
 
-MAX_UNDER_WAY = 10_000
+MAX_IN_FLIGHT = 10_000
 """Limit of an open loop: puts that are due beyond it are not sent, and count as failed."""
-NOT_SENT = f"not sent: {MAX_UNDER_WAY} puts wait for an answer"
-MIN_PAUSE_S = 0.001
+NOT_SENT = f"not sent: {MAX_IN_FLIGHT} puts are in flight"
+MIN_TIMER_S = 0.001
 STOPPED_S = 1.0
-"""How long to wait for answers after the run was stopped."""
+"""How long to wait for responses after the run was stopped."""
 
 
-class Writer:
-    def __init__(self, context: Context, write: Write) -> None:
+class StampedWriter:
+    def __init__(self, context: WorkerContext, write: Write) -> None:
         self.first_put_ns = self.last_put_ns = 0
-        """In the current phase: the stamp of the first put, and the time of the last answer."""
+        """In the current phase: the stamp of the first put, and the time of the last response."""
         self.puts = 0
         """Number of puts since the run began."""
         self.failed: list[int] = []
         self._context = context
         self._write = write
-        self._under_way: set[int] = set()
+        self._in_flight: set[int] = set()
         self._limit = 0
         self._end_s = float("inf")
         self._timer: asyncio.TimerHandle | None = None
@@ -50,13 +50,13 @@ class Writer:
         await wait_readers(context, readers)
         if plan.warm_up_s:
             await self._write_phase(0, plan.warm_up_s)
-            report_written(context, Written(self.puts, self.failed, False))
+            report_written(context, WriteReport(self.puts, self.failed, False))
             await wait_readers(context, readers)
         await self._write_phase(0 if plan.duration_s else plan.put_total, plan.duration_s)
-        report_written(context, Written(self.puts, self.failed, True))
+        report_written(context, WriteReport(self.puts, self.failed, True))
 
     def share(self) -> dict[str, Any]:
-        """The figures of the last phase (figures.py)."""
+        """The metrics of the last phase (metrics.py)."""
         puts = self.puts - self._phase_puts - (len(self.failed) - self._phase_failed)
         return {"puts": puts, "first_put_ns": self.first_put_ns, "last_put_ns": self.last_put_ns}
 
@@ -73,12 +73,12 @@ class Writer:
         else:
             for _ in range(plan.clients):
                 self._call()
-        await self._until_answered()
+        await self._wait_completed()
         if self._timer is not None:
             self._timer.cancel()
-        for number in sorted(self._under_way):
-            self._fail(number, "no answer before the end of the run")
-        self._under_way.clear()
+        for number in sorted(self._in_flight):
+            self._fail(number, "no response before the end of the run")
+        self._in_flight.clear()
 
     def _is_over(self) -> bool:
         context = self._context
@@ -96,12 +96,12 @@ class Writer:
         context, rate = self._context, self._context.plan.put_rate
         while not self._is_over():
             due_ns = start_ns + int((self.puts - first) / rate * 1e9)
-            pause_s = (due_ns - context.now_ns()) / 1e9
-            if pause_s > 0:
-                pause_s = min(max(pause_s, MIN_PAUSE_S), max(self._end_s - context.now(), MIN_PAUSE_S))
-                self._timer = asyncio.get_running_loop().call_later(pause_s, self._send_due, start_ns, first)
+            delay_s = (due_ns - context.now_ns()) / 1e9
+            if delay_s > 0:
+                delay_s = min(max(delay_s, MIN_TIMER_S), max(self._end_s - context.now(), MIN_TIMER_S))
+                self._timer = asyncio.get_running_loop().call_later(delay_s, self._send_due, start_ns, first)
                 return
-            if len(self._under_way) < MAX_UNDER_WAY:
+            if len(self._in_flight) < MAX_IN_FLIGHT:
                 self._send(due_ns, self._check_finished)
             else:
                 self._fail(self.puts, NOT_SENT)
@@ -112,13 +112,13 @@ class Writer:
         number = self.puts
         self.puts += 1
         self.first_put_ns = self.first_put_ns or stamp_ns
-        self._under_way.add(number)
+        self._in_flight.add(number)
         self._write(number, stamp_ns, partial(self._done, number, following))
 
     def _done(self, number: int, following: Callable[[], None], error: str | None) -> None:
-        if number not in self._under_way:  # it was counted as failed already
+        if number not in self._in_flight:  # it was counted as failed already
             return
-        self._under_way.remove(number)
+        self._in_flight.remove(number)
         if error is None:
             self.last_put_ns = self._context.now_ns()
             following()
@@ -131,22 +131,22 @@ class Writer:
         self._context.recorder.fail(text)
 
     def _check_finished(self) -> None:
-        if not self._under_way and self._is_over():
+        if not self._in_flight and self._is_over():
             self._finished.set()
 
-    async def _until_answered(self) -> None:
-        """Waits until the last put is answered, the run is stopped, or a put is not answered within timeout_s."""
+    async def _wait_completed(self) -> None:
+        """Waits until the last put completes, the run is stopped, or a put gets no response within timeout_s."""
         context, timeout_s = self._context, self._context.plan.timeout_s
         finishing = asyncio.ensure_future(self._finished.wait())
         stopping = asyncio.ensure_future(context.stop.wait())
         try:
             while not finishing.done() and not stopping.done():
-                asked = set(self._under_way)
+                asked = set(self._in_flight)
                 await asyncio.wait((finishing, stopping), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
-                if not finishing.done() and not stopping.done() and asked & self._under_way:
-                    context.interrupt(f"no answer for {timeout_s:g} s")
+                if not finishing.done() and not stopping.done() and asked & self._in_flight:
+                    context.interrupt(f"no response for {timeout_s:g} s")
                     break
-            if self._under_way:
+            if self._in_flight:
                 await asyncio.wait((finishing,), timeout=STOPPED_S)
         finally:
             finishing.cancel()

@@ -23,7 +23,7 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 
 
-class Context:
+class WorkerContext:
     """Passed to a workload. broadcast(data) sends plain values to all other workers of the run; theirs arrive in `inbox`."""
 
     def __init__(
@@ -48,7 +48,7 @@ class Context:
         self.stop.set()
 
 
-class Workload(ABC):
+class BenchWorkload(ABC):
     """Base class of all workloads."""
 
     unit = "events"
@@ -76,7 +76,7 @@ class Workload(ABC):
 
 
 def module_of(workload: str) -> ModuleType:
-    """The workload's module, which has `make(context) -> Workload`. workload: as in a Plan."""
+    """The workload's module, which has `make(context) -> BenchWorkload`. workload: as in a Plan."""
     return importlib.import_module(f"kvcluster.bench.workloads.{workload.replace('-', '_')}")
 
 

@@ -1,4 +1,4 @@
-"""The `kube-watch` workload: informers of a Kubernetes API server, and a writer of objects. Has the figures of `watch`.
+"""The `kube-watch` workload: informers on a Kubernetes API server and one writer, with the metrics of `watch`.
 
 The informers are spread over plan.workers processes and over the endpoints; the writer has its own process. Endpoints are URLs of
 API servers; token_file and ca_file are used if the servers need them.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from kvcluster.bench.kube import Informers, ObjectWriter
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.watching import merge
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.watch import part
 
 __all__ = ["make", "merge", "processes"]
@@ -20,7 +20,7 @@ def processes(plan: Plan) -> int:
     return min(plan.workers, plan.informers) + 1
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     readers = context.processes - 1
     if context.index == readers:
         return ObjectWriter(context, readers)

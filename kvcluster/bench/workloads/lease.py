@@ -1,6 +1,6 @@
 """The `lease` workload: keep-alives of many leases, over one LeaseKeepAlive stream for each connection.
 
-The server answers in order, so an answer belongs to the oldest open request of its stream. Each worker grants its share of the
+The server responds in order, so a response belongs to the oldest open request of its stream. Each worker grants its share of the
 leases before the run and revokes them after it.
 """
 
@@ -13,10 +13,10 @@ from itertools import cycle
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.arrivals import Connection
+from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.workloads import Context, Workload
-from kvcluster.bench.workloads.unary import Unary, fill, until_answered
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workloads.unary import Unary, call_and_wait, fill
 from kvcluster.wire import ClientConnection, Outcome
 
 GRANT, REVOKE, KEEP_ALIVE = (
@@ -28,8 +28,8 @@ TTL_S = 600
 OK = Outcome(0, "")
 
 
-class KeepAliveStream:
-    """An arrivals.Connection over one stream: `call_unary` sends a message, and the next message that comes is its answer."""
+class KeepAliveConnection:
+    """An arrivals.UnaryConnection over one stream: `call_unary` sends a message, and the next one received is its response."""
 
     def __init__(self, connection: ClientConnection) -> None:
         self._waiting: deque[Any] = deque()
@@ -59,7 +59,7 @@ class KeepAliveStream:
 
 
 class KeepAlives(Unary):
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: WorkerContext) -> None:
         self._ids: list[int] = []
         self._requests: Any = None
         super().__init__(context, "keep-alives", self._next, check=_check_alive)
@@ -72,14 +72,14 @@ class KeepAlives(Unary):
         plan, index = self._context.plan, self._context.index
         grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
         for _ in range(max(plan.share(plan.leases, index), 1)):
-            outcome = await until_answered(self._channels[0], GRANT, grant, plan.timeout_s)
+            outcome = await call_and_wait(self._channels[0], GRANT, grant, plan.timeout_s)
             if outcome.code:
                 raise LoadError(f"granting leases: {outcome.text} (code {outcome.code})")
             self._ids.append(pb.LeaseGrantResponse.FromString(outcome.payload).ID)
         self._requests = cycle([pb.LeaseKeepAliveRequest(ID=id).SerializeToString() for id in self._ids])
 
-    def connections(self) -> Sequence[Connection]:
-        return [KeepAliveStream(channel.connection) for channel in self._channels]
+    def connections(self) -> Sequence[UnaryConnection]:
+        return [KeepAliveConnection(channel.connection) for channel in self._channels]
 
     async def close(self) -> None:
         """Revokes the leases, if the server can still be reached."""
@@ -98,5 +98,5 @@ def _check_alive(caller: int, payload: bytes) -> str | None:
     return None if pb.LeaseKeepAliveResponse.FromString(payload).TTL > 0 else "the lease is gone"
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     return KeepAlives(context)

@@ -5,18 +5,18 @@ from __future__ import annotations
 from itertools import cycle
 from random import Random
 
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.range import fill_requests, range_requests
 from kvcluster.bench.workloads.unary import PUT, RANGE, Unary, key_numbers, make_key, put_template, ring_size
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     template = put_template(plan)
-    dice = Random(f"mixed {plan.seed} {context.index}")
+    rng = Random(f"mixed {plan.seed} {context.index}")
     puts = [template.fill(make_key(plan, number)) for number in key_numbers(plan, context.index, ring_size(plan))]
     requests = [
-        (RANGE, range_) if dice.random() < plan.read_ratio else (PUT, put)
+        (RANGE, range_) if rng.random() < plan.read_ratio else (PUT, put)
         for range_, put in zip(range_requests(plan, context.index), puts, strict=True)
     ]
     following = cycle(requests).__next__

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import PUT, Unary, key_numbers, make_key, put_template, ring_of, ring_size
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     template = put_template(plan)
     if plan.sequential_keys:  # perhaps millions, so each request is built when it is sent

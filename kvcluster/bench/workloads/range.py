@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from kvcluster import pb
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import RANGE, Unary, key_numbers, make_key, put_template, ring_of, ring_size
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     ring = ring_of(RANGE, range_requests(plan, context.index))
     return Unary(context, "ranges", ring, check=_check_found, fill=fill_requests(plan))
@@ -42,4 +42,4 @@ def _check_found(caller: int, payload: bytes) -> str | None:
     """Checks that the response contains pairs (field 2 after the header), without parsing it, which would take longer than the
     read."""
     at = payload[1] + 2
-    return None if payload[at : at + 1] == b"\x12" else "an answer without the key"
+    return None if payload[at : at + 1] == b"\x12" else "a response without the key"

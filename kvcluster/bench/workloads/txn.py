@@ -1,11 +1,11 @@
-"""The `txn` workload: `create` puts new keys if they do not exist; `cas` puts a caller's own key if it has not changed."""
+"""The `txn` workload: `create` puts keys that do not exist yet; `cas` does a compare-and-swap on each caller's key."""
 
 from __future__ import annotations
 
 from itertools import count
 
 from kvcluster import pb
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import TXN, Template, Unary, make_key, make_value
 
 CREATE_REVISION, MOD_REVISION = pb.Compare.CREATE, pb.Compare.MOD
@@ -13,7 +13,7 @@ SUCCEEDED = b"\x10\x01"
 """TxnResponse.succeeded = true, after the header."""
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     return _make_create(context) if context.plan.mode == "create" else _make_cas(context)
 
 
@@ -33,7 +33,7 @@ def has_succeeded(payload: bytes) -> bool:
     return payload[at : at + 2] == SUCCEEDED
 
 
-def _make_create(context: Context) -> Workload:
+def _make_create(context: WorkerContext) -> BenchWorkload:
     """The keys contain the worker's number and start time, so that another run on the same server creates new ones."""
     plan = context.plan
     run = context.now_ns() % 10**9
@@ -51,7 +51,7 @@ def _check_created(caller: int, payload: bytes) -> str | None:
     return None if has_succeeded(payload) else "the key was there already"
 
 
-def _make_cas(context: Context) -> Workload:
+def _make_cas(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     value = make_value(plan)
     revisions: dict[int, int] = {}
@@ -70,6 +70,6 @@ def _make_cas(context: Context) -> Workload:
         if response.succeeded:
             return None
         del revisions[caller]
-        return "somebody else wrote the key"
+        return "another client wrote the key"
 
     return Unary(context, "txns", source, check=check)

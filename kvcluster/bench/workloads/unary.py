@@ -1,7 +1,7 @@
 """Runs every workload that consists of unary requests; each workload only supplies the requests and a check.
 
 `source(caller number)` returns the path and the bytes of the next request. `check(caller number, response)` returns what is wrong
-with an answer, or None.
+with a response, or None.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from random import Random
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, Connection, OpenLoop, Source
+from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, OpenLoop, Source, UnaryConnection
 from kvcluster.bench.connections import LoadError, open_channels
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.client import Channel
 from kvcluster.wire import Outcome
 
@@ -29,13 +29,19 @@ RING = 16_384
 FILL_AHEAD = 256
 
 
-class Unary(Workload):
-    """See the module. fill: puts that worker 0 sends once before the run."""
+class Unary(BenchWorkload):
+    """A workload of unary requests. `fill` holds the puts that worker 0 sends once before the run."""
 
     is_timed = True
 
     def __init__(
-        self, context: Context, unit: str, source: Source, *, check: Check | None = None, fill: Iterable[bytes] = ()
+        self,
+        context: WorkerContext,
+        unit: str,
+        source: Source,
+        *,
+        check: Check | None = None,
+        fill: Iterable[bytes] = (),
     ) -> None:
         self.unit = unit
         self._context = context
@@ -55,7 +61,7 @@ class Unary(Workload):
         if index == 0:
             await fill(self._channels[0].connection, self._fill)
 
-    def connections(self) -> Sequence[Connection]:
+    def connections(self) -> Sequence[UnaryConnection]:
         """One for each channel, in order: what the requests are sent on."""
         return [channel.connection for channel in self._channels]
 
@@ -102,24 +108,24 @@ async def until_either(*events: Any) -> None:
             task.cancel()
 
 
-async def fill(connection: Connection, requests: Iterable[bytes], path: str = PUT) -> None:
+async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str = PUT) -> None:
     """Sends each request once, FILL_AHEAD at a time. Raises LoadError for the first that fails."""
     finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     left = iter(requests)
-    under_way = 0
+    in_flight = 0
 
     def send() -> None:
-        nonlocal under_way
+        nonlocal in_flight
         request = next(left, None)
         if request is not None:
-            under_way += 1
+            in_flight += 1
             connection.call_unary(path, request, done)
-        elif not under_way and not finished.done():
+        elif not in_flight and not finished.done():
             finished.set_result(None)
 
     def done(outcome: Outcome) -> None:
-        nonlocal under_way
-        under_way -= 1
+        nonlocal in_flight
+        in_flight -= 1
         if finished.done():
             return
         if outcome.code:
@@ -132,20 +138,20 @@ async def fill(connection: Connection, requests: Iterable[bytes], path: str = PU
     await finished
 
 
-async def until_answered(channel: Channel, path: str, request: bytes, timeout_s: float) -> Outcome:
-    """Sends one request and returns its outcome. Raises LoadError if no answer comes in time."""
-    answered: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+async def call_and_wait(channel: Channel, path: str, request: bytes, timeout_s: float) -> Outcome:
+    """Sends one request and returns its outcome. Raises LoadError if no response arrives in time."""
+    completed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
     def done(outcome: Outcome) -> None:
-        if not answered.done():
-            answered.set_result(outcome)
+        if not completed.done():
+            completed.set_result(outcome)
 
     channel.connection.call_unary(path, request, done)
     try:
         async with asyncio.timeout(timeout_s):
-            return await answered
+            return await completed
     except TimeoutError:
-        raise LoadError(f"{channel.endpoint} does not answer within {timeout_s:g} s") from None
+        raise LoadError(f"{channel.endpoint} did not respond within {timeout_s:g} s") from None
 
 
 def make_key(plan: Plan, number: int) -> bytes:
@@ -159,8 +165,8 @@ def key_numbers(plan: Plan, index: int, count: int) -> list[int]:
     if plan.sequential_keys:
         start = index * plan.key_space_size // plan.workers
         return [(start + number) % plan.key_space_size for number in range(count)]
-    dice = Random(f"{plan.seed} {index}")
-    return [dice.randrange(plan.key_space_size) for _ in range(count)]
+    rng = Random(f"{plan.seed} {index}")
+    return [rng.randrange(plan.key_space_size) for _ in range(count)]
 
 
 def make_value(plan: Plan) -> bytes:

@@ -1,7 +1,7 @@
 """The `watch` workload: one process writes, plan.workers processes hold streams × watch_per_stream watchers.
 
 Each value begins with the time of writing (watching/stamp.py). Every delivery is checked and its latency counted; the "watch"
-block of the result is built by watching/figures.py.
+block of the result is built by watching/metrics.py.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.watching import Done, Reader, Selection, Writer, merge, stamp_value
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.watching import Done, KeySelection, Reader, StampedWriter, merge, stamp_value
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import PUT
 from kvcluster.client import Channel
 from kvcluster.wire import Outcome
@@ -30,14 +30,14 @@ def part(amount: int, parts: int, index: int) -> range:
     return range(index * amount // parts, (index + 1) * amount // parts)
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     width = plan.key_size - len(plan.prefix)
-    selection = Selection(plan.prefix.encode(), plan.watched, plan.watched_keys, width)
+    selection = KeySelection(plan.prefix.encode(), plan.watched, plan.watched_keys, width)
     return make_side(context, selection, plan.watch_per_stream)
 
 
-def make_side(context: Context, selection: Selection, per_stream: int) -> Workload:
+def make_side(context: WorkerContext, selection: KeySelection, per_stream: int) -> BenchWorkload:
     """This process's workload: reading or, in the last process, writing."""
     plan, readers = context.plan, context.processes - 1
     if context.index == readers:
@@ -49,12 +49,12 @@ def make_side(context: Context, selection: Selection, per_stream: int) -> Worklo
     )  # fmt: skip
 
 
-class WriterWorkload(Workload):
-    def __init__(self, context: Context, selection: Selection, readers: int) -> None:
+class WriterWorkload(BenchWorkload):
+    def __init__(self, context: WorkerContext, selection: KeySelection, readers: int) -> None:
         self._context = context
         self._selection = selection
         self._readers = readers
-        self._writer = Writer(context, self._put)
+        self._writer = StampedWriter(context, self._put)
         self._channels: list[Channel] = []
 
     async def prepare(self) -> None:
@@ -69,10 +69,10 @@ class WriterWorkload(Workload):
         value = stamp_value(stamp_ns, number, self._context.plan.val_size)
         request = pb.PutRequest(key=self._selection.key(number), value=value).SerializeToString()
 
-        def answer(outcome: Outcome) -> None:
-            done(f"{outcome.text or 'no text'} (code {outcome.code})" if outcome.code else None)
+        def on_response(outcome: Outcome) -> None:
+            done(f"{outcome.text or 'no message'} (code {outcome.code})" if outcome.code else None)
 
-        self._channels[0].connection.call_unary(PUT, request, answer)
+        self._channels[0].connection.call_unary(PUT, request, on_response)
 
     def extra(self) -> dict[str, Any]:
         return self._writer.share()

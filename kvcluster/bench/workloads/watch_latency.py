@@ -1,18 +1,18 @@
-"""The `watch-latency` workload: how long until a watcher sees a put. One key, one watcher per stream, one put at a time.
+"""The `watch-latency` workload: the time from a put to its event, with one key and one watcher per stream.
 
-With put_rate, that many puts per second. Uses the writer and readers of `watch`. The latency counts from sending the put; in
-etcd's `benchmark watch-latency` it counts from the put's response.
+It sends one put at a time, or put_rate puts per second. Uses the writer and readers of `watch`. The latency counts from
+sending the put; in etcd's `benchmark watch-latency` it counts from the put's response.
 """
 
 from __future__ import annotations
 
-from kvcluster.bench.watching import Selection, merge
-from kvcluster.bench.workloads import Context, Workload
+from kvcluster.bench.watching import KeySelection, merge
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.watch import make_side, processes
 
 __all__ = ["make", "merge", "processes"]
 
 
-def make(context: Context) -> Workload:
+def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
-    return make_side(context, Selection(plan.prefix.encode(), "key", 1, plan.key_size - len(plan.prefix)), 1)
+    return make_side(context, KeySelection(plan.prefix.encode(), "key", 1, plan.key_size - len(plan.prefix)), 1)

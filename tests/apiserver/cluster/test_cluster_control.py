@@ -77,14 +77,14 @@ def test_nothing_counts_as_stopped_after_a_reset(kube: LocalCluster):
 def test_members_of_the_store_stop_and_recover(kube: LocalCluster):
     (leader,) = [name for name, role in roles(kube.url).items() if role == "leader"]
     assert send(kube.url, f"{leader}/kill") == (200, {})
-    assert roles(kube.url)[leader] == "ended"
+    assert roles(kube.url)[leader] == "exited"
     assert send(kube.url, f"{leader}/kill") == (400, f"member {leader} is not running")
     kube.apply(pod("kept"))  # the others elect a leader
     assert send(kube.url, f"{leader}/start") == (200, {})
     assert send(kube.url, f"{leader}/pause") == (200, {})
     assert roles(kube.url)[leader] == "paused"
     assert send(kube.url, f"{leader}/start") == (200, {})
-    assert roles(kube.url)[leader] not in ("ended", "paused")
+    assert roles(kube.url)[leader] not in ("exited", "paused")
 
 
 def test_wrong_requests_are_explained(kube: LocalCluster):
@@ -162,7 +162,7 @@ async def test_processes_stay_killed_until_they_are_started(tmp_path: Path):
         with pytest.raises(StatusError, match="pause m2 instead"):
             await change("m2", "kill")
         members = (await client.raw("/kvcluster/members"))["members"]
-        assert [member["role"] for member in members if member["name"] == "m1"] == ["ended"]
+        assert [member["role"] for member in members if member["name"] == "m1"] == ["exited"]
         await change("m1", "start")
         await change("m2", "pause")
         await change("m2", "start")

@@ -83,7 +83,7 @@ async def test_fail_if_gives_exit_code_1(url: str):
     ("arguments", "text"),
     [
         (("put", "--conns", "0"), "conns must be at least 1, not 0"),
-        (("put", "--fail-if", "speed > 3"), "unknown figure 'speed'"),
+        (("put", "--fail-if", "speed > 3"), "unknown metric 'speed'"),
         (("put", "--json", "/no/such/directory/r.json"), "the directory /no/such/directory does not exist"),
         (("mixed", "--read-ratio", "7"), "read_ratio must be from 0 to 1"),
         (("put", "--endpoints", ","), "endpoints must name at least one server"),

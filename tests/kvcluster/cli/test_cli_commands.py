@@ -97,7 +97,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
         assert [member["alive"] for member in json.loads(kvcluster("status", "--json").out)] == [True] * 3
     finally:
         down = kvcluster("down")
-    assert (down.code, down.out) == (0, "ended 3 members\n")
+    assert (down.code, down.out) == (0, "stopped 3 members\n")
     assert not any(is_alive(member["pid"], "") for member in members), "a process is left"
     assert not list((tmp_path / "state").rglob("*.*")), "a file is left"
     status = kvcluster("status")
@@ -114,7 +114,7 @@ def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
         assert kvcluster("kill", "m1").code == 0
         status = kvcluster("status")
         assert status.code == 1
-        assert "no quorum: 1 of 3 members answer, 2 are needed\nMeanwhile, writes, leases, locks and" in status.out
+        assert "no quorum: 1 of 3 members respond, 2 are needed\nMeanwhile, writes, leases, locks and" in status.out
     finally:
         assert kvcluster("down").code == 0
 

@@ -1,4 +1,4 @@
-"""A connection to a server that tests can break."""
+"""A TCP proxy for fault injection between a client and a server."""
 
 from __future__ import annotations
 

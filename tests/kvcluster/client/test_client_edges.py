@@ -1,4 +1,4 @@
-"""Parsing of endpoints, errors by code and message, which failed calls may be repeated, and the speed of snapshots."""
+"""Endpoint parsing, error mapping by code and message, retryable errors, and backpressure on snapshots."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import pytest
 
 from kvcluster import errors, pb
 from kvcluster.client import Channel, Endpoint, RpcError, UnavailableError, parse_endpoints, prefix_end
-from kvcluster.client.errors import error_of, error_of_reason, is_safe_to_repeat
+from kvcluster.client.errors import error_of, error_of_reason, is_retryable
 from kvcluster.client.remote import receive_snapshot
-from kvcluster.wire import SERVER_STREAM, ClientConnection, Method, ServerConnection, ServiceCall
+from kvcluster.wire import SERVER_STREAM, ClientConnection, RpcMethod, ServerConnection, ServiceCall
 
 
 @pytest.mark.parametrize(
@@ -101,8 +101,8 @@ def test_error_of_a_cancelled_watch():
         (RpcError("x", code=13), False, False),
     ],
 )
-def test_is_safe_to_repeat(error: Exception, read: bool, write: bool):
-    assert (is_safe_to_repeat(error, is_read=True), is_safe_to_repeat(error, is_read=False)) == (read, write)
+def test_is_retryable(error: Exception, read: bool, write: bool):
+    assert (is_retryable(error, is_read=True), is_retryable(error, is_read=False)) == (read, write)
 
 
 def test_prefix_end():
@@ -132,7 +132,7 @@ async def test_snapshot_is_received_only_as_fast_as_it_is_read():
             client.receive(down)
             received_bytes += len(down)
 
-    server = ServerConnection({b"/etcdserverpb.Maintenance/Snapshot": Method(SERVER_STREAM, serve)})
+    server = ServerConnection({b"/etcdserverpb.Maintenance/Snapshot": RpcMethod(SERVER_STREAM, serve)})
     client = ClientConnection(on_output=lambda: asyncio.get_running_loop().call_soon(pass_on))
     pass_on()
     channel = Channel(Endpoint("a", 1))

@@ -68,7 +68,7 @@ async def test_resumed_watch_starts_where_it_was_created(remote: Client, proxy: 
         assert await take_values(watcher, 1) == [1]
 
 
-async def test_reads_are_repeated_after_a_lost_connection(proxy: Proxy, key: Key):
+async def test_reads_are_retried_after_a_lost_connection(proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         await client.put(key("a"), b"1")
         for _ in range(10):
@@ -79,7 +79,7 @@ async def test_reads_are_repeated_after_a_lost_connection(proxy: Proxy, key: Key
             assert found.kv is not None and found.kv.value == b"1"
 
 
-async def test_write_that_may_have_happened_is_not_repeated(proxy: Proxy, key: Key):
+async def test_write_that_may_have_happened_is_not_retried(proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         await client.put(key("a"), b"1")
         proxy.is_swallowing = True
@@ -106,7 +106,7 @@ async def test_calls_to_a_silent_server_time_out(proxy: Proxy, key: Key):
             await client.watch(key("a"))
 
 
-async def test_watch_leaves_a_connection_whose_pings_are_not_answered(
+async def test_watch_leaves_a_connection_whose_pings_time_out(
     proxy: Proxy, remote: Client, key: Key, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr("kvcluster.client.channel.BEAT_S", 0.05)
@@ -122,7 +122,7 @@ async def test_watch_leaves_a_connection_whose_pings_are_not_answered(
         assert await take_values(watcher, 1) == [1]
 
 
-async def test_idle_watch_keeps_a_connection_whose_pings_are_answered(
+async def test_idle_watch_keeps_a_connection_whose_pings_are_acked(
     proxy: Proxy, remote: Client, key: Key, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr("kvcluster.client.channel.BEAT_S", 3600.0)
@@ -144,7 +144,7 @@ async def test_idle_watch_keeps_a_connection_whose_pings_are_answered(
 
 
 async def test_connect_without_a_server_names_the_reason():
-    with pytest.raises(errors.ConnectionLostError, match="http://127.0.0.1:1: .*refused"):
+    with pytest.raises(errors.ConnectionLostError, match="http://127.0.0.1:1: Connection refused"):
         await connect("http://127.0.0.1:1", timeout_s=1)
 
 
@@ -154,12 +154,12 @@ async def test_connect_to_an_invalid_host_names_the_reason():
 
 
 async def test_connect_to_an_http1_server_names_the_reason():
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
         await writer.drain()
         writer.close()
 
-    server = await asyncio.start_server(answer, "127.0.0.1", 0)
+    server = await asyncio.start_server(respond, "127.0.0.1", 0)
     async with server:
         with pytest.raises(errors.ConnectionLostError, match="does not speak gRPC"):
             await connect(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=1)
@@ -171,7 +171,7 @@ async def test_endpoint_without_a_server_is_skipped(etcd_url: str, key: Key):
         assert (await client.get(key("a"))).kv is not None
 
 
-async def test_read_is_repeated_on_another_endpoint_if_one_is_silent(proxy: Proxy, etcd_url: str, key: Key):
+async def test_read_fails_over_from_a_silent_endpoint(proxy: Proxy, etcd_url: str, key: Key):
     async with await connect([proxy.url, etcd_url], timeout_s=4) as client:
         await client.put(key("a"), b"1")
         proxy.is_swallowing = True

@@ -98,7 +98,7 @@ def test_lease_results_do_not_share_their_keys():
     assert LeaseInfo(2, 60).keys == []
 
 
-async def test_failed_renewal_is_repeated():
+async def test_failed_renewal_is_retried():
     fake = FakeLease(errors.ConnectionLostError("for a moment"), LeaseInfo(1, 5, 5))
     async with keep_alive(fake, 1, ttl_s=5):  # type: ignore[arg-type]
         await fake.renewed_twice.wait()
@@ -122,7 +122,8 @@ async def test_lost_lease_can_be_awaited_instead():
 
 
 @pytest.mark.parametrize(
-    ("error", "reason"), [(errors.ConnectionLostError("rejected"), "rejected"), (TimeoutError(), "no answer")]
+    ("error", "reason"),
+    [(errors.ConnectionLostError("connection refused"), "connection refused"), (TimeoutError(), "no response")],
 )
 async def test_lease_is_lost_if_no_renewal_succeeds_for_its_ttl(error: Exception, reason: str):
     fake = FakeLease(error)

@@ -1,4 +1,4 @@
-"""WatchQueue, the limited queue between a watch stream and the code that reads the events."""
+"""WatchQueue, the bounded queue between a watch stream and the code that reads the events."""
 
 from __future__ import annotations
 

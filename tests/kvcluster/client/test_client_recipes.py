@@ -1,4 +1,4 @@
-"""Locks, elections, STM, namespaces and administration with every kind of client; authentication; the blocking client."""
+"""Locks, elections, STM, namespaces, administration and authentication with every client, and the blocking client."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ async def test_observer_sees_each_leader_and_value(client: Any, key: Key):
         assert seen == [b"one", b"two", b"three"]
 
 
-# ---- software transactional memory: transactions that are repeated after a conflict ----
+# ---- software transactional memory: transactions that are retried after a conflict ----
 
 
 async def test_concurrent_stm_updates_are_not_lost(client: Any, key: Key):

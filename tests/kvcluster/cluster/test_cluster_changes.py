@@ -1,4 +1,4 @@
-"""Clusters of member processes: partitions, adding, replacing and removing members, also from a second program."""
+"""Clusters of member processes: partitions, adding, replacing and removing members, also from a second process."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def test_partitions_need_the_proxy_of_up_faults(tmp_path: Path):
 
 
 async def test_members_can_be_added_promoted_and_removed(tmp_path: Path):
-    """`second` stands for another program, which knows only the directory. The first one also ends the members added by it."""
+    """`second` stands for another process, which knows only the directory. The first also stops the members it adds."""
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FAST, faults=True) as cluster:
         second = ProcessCluster.attach(tmp_path)
         assert await second.add_member(learner=True) == "m3"
@@ -134,7 +134,7 @@ async def test_members_with_disks_keep_their_data_and_identity(tmp_path: Path):
         before = {row.name: row.id for row in await cluster.status()}
         for name in before:
             await cluster.faults.kill(name)
-        assert await cluster.start_ended() == dict.fromkeys(before, False), (
+        assert await cluster.start_exited() == dict.fromkeys(before, False), (
             "a member was replaced, although its data is on disk"
         )
         await cluster.remove_member("m0")

@@ -37,7 +37,7 @@ def test_a_new_leader_starts_without_old_revisions():
     assert compactor.due(1200, 300) == 200
 
 
-async def test_a_failed_compaction_is_repeated():
+async def test_a_failed_compaction_is_retried():
     compactor = build_compactor("revision", "10")
     assert compactor is not None
     compactor.interval_s = 0

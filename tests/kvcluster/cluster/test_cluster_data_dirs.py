@@ -1,4 +1,4 @@
-"""Data directories of clusters: restored, used by two clusters, started again after a failure, and replaced by an older copy."""
+"""Cluster data directories: snapshot restore, exclusive use, crash recovery, and rollback to an older copy."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def test_a_cluster_whose_members_were_all_killed_starts_again(tmp_path: Pa
 
 
 async def test_a_data_directory_belongs_to_one_cluster_at_a_time(tmp_path: Path):
-    """The second one would take the members of the first for its own, because both have the same ports."""
+    """The second cluster would mistake the first one's members for its own, because the ports are the same."""
     first, second, third = (
         ProcessCluster(members=1, base_port=0, state_dir=tmp_path / name, data_dir=tmp_path / "data")
         for name in ("first", "second", "third")
@@ -69,7 +69,7 @@ async def test_a_start_that_fails_forgets_no_member(tmp_path: Path):
 
 @pytest.mark.parametrize("names", [["default"], ["m0", "m1", "m2"]])
 async def test_restored_members_are_started_with_their_data(tmp_path: Path, names: list[str]):
-    """`kvcluster snapshot restore` creates a single member in the data directory itself, and each of several in a directory in it."""
+    """`kvcluster snapshot restore` puts a single member in the data directory itself, and several in subdirectories."""
     data = tmp_path / "data"
     urls = {name: f"http://127.0.0.1:{port}" for name, port in zip(names, free_ports(len(names)), strict=True)}
     async with AsyncCluster() as source, await connect(await source.listen()) as client:
@@ -82,8 +82,8 @@ async def test_restored_members_are_started_with_their_data(tmp_path: Path, name
         )  # fmt: skip
         data.mkdir(exist_ok=True)
         restore_snapshot(config, check_hash(database))
-    (data / "of another program").mkdir()
-    (data / "of another program" / "member.json").write_text("{}")
+    (data / "unrelated").mkdir()
+    (data / "unrelated" / "member.json").write_text("{}")
     fast = ("--heartbeat-interval", "20", "--election-timeout", "200")
     for _ in range(2):
         async with ProcessCluster(base_port=0, state_dir=tmp_path / "state", data_dir=data, serve_args=fast) as cluster:
@@ -144,7 +144,7 @@ async def test_a_member_with_an_older_copy_of_its_directory_ends_and_says_why(tm
         with pytest.raises(ClusterError, match=rf"(?s)member m0 ended with exit code 1:.*{reason}"):
             await cluster.start_member("m0")
         row = (await cluster.status())[0]
-        assert row.state == "ended" and re.search(reason, row.error)
+        assert row.state == "exited" and re.search(reason, row.error)
         await cluster.remove_member("m0")
         assert await cluster.add_member() == "m3"
 
@@ -177,7 +177,7 @@ async def test_a_cluster_starts_without_a_member_whose_files_are_damaged(tmp_pat
     (tmp_path / "data" / "m1" / "synced").unlink()
     async with ProcessCluster(**options) as cluster:
         ended = (await cluster.status())[1]
-        assert (ended.name, ended.state) == ("m1", "ended") and "synced is missing" in ended.error
+        assert (ended.name, ended.state) == ("m1", "exited") and "synced is missing" in ended.error
         await cluster.remove_member("m1")
         assert await cluster.add_member() == "m3"
         async with await connect(cluster.client_urls) as client:

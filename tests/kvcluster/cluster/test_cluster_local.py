@@ -1,4 +1,4 @@
-"""`AsyncCluster`, a cluster in the caller's event loop: clients, changes of leader, restarts, partitions, resets, ports."""
+"""`AsyncCluster`: clients, failover, restarts, partitions, resets and ports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster and its clients work only in their own event loop, and a cluster starts only once. Other calls raise an error."""
+"""A cluster and its clients work only in their own event loop, and a cluster starts only once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`ProcessCluster`, a cluster of member processes: killed members, status, ports, errors at the start, and cleaning up."""
+"""`ProcessCluster`: killed members, status, ports, start-up errors and cleanup."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from kvcluster.cluster import (
     StateDir,
     cluster_status,
     default_state_dir,
-    end_cluster,
     is_alive,
     state,
+    terminate_cluster,
 )
 from kvcluster.cluster.children import Children
 from kvcluster.cluster.links import wait_applied
@@ -101,7 +101,7 @@ async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
             writing = asyncio.ensure_future(writer.run())
             await writer.wait_acknowledged(200)
             await cluster.faults.kill(killed)
-            assert await cluster.wait_ended(killed) == -signal.SIGKILL
+            assert await cluster.wait_exited(killed) == -signal.SIGKILL
             await writer.wait_acknowledged(200)
             writing.cancel()
             await asyncio.gather(writing, return_exceptions=True)
@@ -141,7 +141,7 @@ async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_pa
             assert writer.acknowledged.items() <= stored.items()
 
 
-def test_a_process_that_has_ended_stays_ended():
+def test_an_exited_process_is_never_reported_alive():
     """Also while its parent asks for its exit code, after which the system forgets it."""
     with ThreadPoolExecutor(1) as executor:
         for _ in range(50):
@@ -201,11 +201,11 @@ async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
             await cluster.faults.resume(paused)
 
 
-async def test_a_leader_hands_over_before_it_stops(tmp_path: Path):
+async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         leader = await cluster.wait_leader()
         await cluster.stop_member(leader)
-        assert await cluster.wait_ended(leader) == 0
+        assert await cluster.wait_exited(leader) == 0
         running = [row for row in await cluster.status() if row.alive]
         assert {row.leader for row in running} <= {row.id for row in running}, (
             "a member still follows the stopped leader"
@@ -219,7 +219,7 @@ async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
         for name in others:
             await cluster.faults.pause(name)
         await cluster.stop_member(leader)
-        assert await cluster.wait_ended(leader) == 0
+        assert await cluster.wait_exited(leader) == 0
 
 
 async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path):
@@ -246,10 +246,10 @@ async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
         async with await connect(url) as client:
             found = await client.get(b"a")
             assert found.kv is not None and found.kv.value == b"1"
-            assert [seat.is_learner for seat in await client.members()] == [False] * 3
+            assert [member.is_learner for member in await client.members()] == [False] * 3
 
 
-async def test_status_shows_ended_members(tmp_path: Path):
+async def test_status_shows_exited_members(tmp_path: Path):
     directory = StateDir(tmp_path / "state")
     async with ProcessCluster(members=3, base_port=0, state_dir=directory.path) as cluster:
         rows = await cluster_status(directory)
@@ -258,7 +258,7 @@ async def test_status_shows_ended_members(tmp_path: Path):
         follower = next(row.name for row in rows if not row.is_leader)
         await cluster.faults.kill(follower)
         ended = next(row for row in await cluster_status(directory) if row.name == follower)
-        assert (ended.alive, ended.id, ended.error) == (False, 0, "the process has ended")
+        assert (ended.alive, ended.id, ended.error) == (False, 0, "the process has exited")
 
 
 async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
@@ -271,7 +271,7 @@ async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
     with pytest.raises(ClusterError, match="no cluster is running"):
         await cluster_status(StateDir(directory))
     with pytest.raises(ClusterError, match="no cluster is running"):
-        await end_cluster(StateDir(directory))
+        await terminate_cluster(StateDir(directory))
 
 
 @pytest.mark.parametrize("name", ["cluster.json", "links.json", "restored/notes.txt"])
@@ -283,7 +283,7 @@ async def test_a_state_directory_with_files_of_the_user_is_rejected(tmp_path: Pa
     assert (tmp_path / name).read_text() == '{"mine": true}'
 
 
-PROGRAM = """
+SCRIPT = """
 import asyncio, sys
 from pathlib import Path
 from kvcluster import ProcessCluster
@@ -297,8 +297,8 @@ asyncio.run(main())
 """
 
 
-async def wait_until_ended(pid: int) -> None:
-    """Returns when a process has ended that is not a child of this one."""
+async def wait_until_exited(pid: int) -> None:
+    """Returns when a process has exited that is not a child of this one."""
     ended = asyncio.Event()
     try:
         descriptor = os.pidfd_open(pid)
@@ -313,21 +313,21 @@ async def wait_until_ended(pid: int) -> None:
 
 
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="only Linux can wait for a process that is not a child")
-async def test_killing_the_program_ends_its_members(tmp_path: Path):
+async def test_members_exit_when_their_parent_is_killed(tmp_path: Path):
     directory = StateDir(tmp_path / "state")
-    program = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", PROGRAM, str(directory.path)), stdout=asyncio.subprocess.PIPE
+    parent = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-c", SCRIPT, str(directory.path)), stdout=asyncio.subprocess.PIPE
     )
-    assert program.stdout is not None
-    assert await program.stdout.readline() == b"started\n"
+    assert parent.stdout is not None
+    assert await parent.stdout.readline() == b"started\n"
     members = directory.members()
-    program.kill()
-    await program.wait()
+    parent.kill()
+    await parent.wait()
     try:
-        await asyncio.gather(*(wait_until_ended(member.pid) for member in members))
+        await asyncio.gather(*(wait_until_exited(member.pid) for member in members))
     finally:
         if any(is_alive(member.pid, member.started) for member in members):
-            await end_cluster(directory)
+            await terminate_cluster(directory)
 
 
 async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path):
@@ -369,7 +369,7 @@ async def test_a_used_port_is_reported_before_anything_is_started(tmp_path: Path
 
 
 async def test_outgoing_connections_do_not_take_the_ports_of_members(tmp_path: Path):
-    """A member that has ended needs its port again. Systems give outgoing connections ports from 32768 on."""
+    """A member that has exited needs its port again. Systems give outgoing connections ports from 32768 on."""
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
         flags = cluster.members[0].flags
         assert all(urlsplit(flags[name]).port < 32768 for name in ("listen-client-urls", "listen-peer-urls"))
@@ -423,7 +423,7 @@ def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
         children.run(process, "this")
         open_files.append(len(os.listdir("/dev/fd")))
     assert len(set(open_files)) == 1
-    children.forget_ended()
+    children.reap_all()
 
 
 async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: Path):
@@ -438,8 +438,8 @@ async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: P
             await wait_applied(directory, proxy)
 
 
-def test_only_one_program_at_a_time_claims_a_state_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """Otherwise a program may take the new claim of another one for that of a cluster that has ended."""
+def test_only_one_process_at_a_time_claims_a_state_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Otherwise a process could mistake another one's new lock for that of a cluster that has exited."""
 
     def proxy(directory: StateDir) -> None:
         descriptor = os.open(directory.path, os.O_RDONLY)

@@ -1,4 +1,4 @@
-"""`Cluster`, an etcd for tests: usable from all threads and event loops, with faults, movable time, snapshots and resets."""
+"""`Cluster`: use from any thread or event loop, fault injection, the virtual clock, snapshots and resets."""
 
 from __future__ import annotations
 
@@ -120,9 +120,9 @@ def test_a_forked_process_cannot_use_the_cluster():
         etcd.put("a", "1")
 
 
-def test_a_program_can_exit_without_stopping_its_cluster():
-    program = "from kvcluster import Cluster; etcd = Cluster(members=3); etcd.start(); etcd.put('a', '1'); print('end')"
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_S)
+def test_a_process_can_exit_without_stopping_its_cluster():
+    script = "from kvcluster import Cluster; etcd = Cluster(members=3); etcd.start(); etcd.put('a', '1'); print('end')"
+    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=WAIT_S)
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "end\n", "")
 
 

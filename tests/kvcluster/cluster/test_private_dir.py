@@ -1,4 +1,4 @@
-"""Private files, and private temporary directories. Those of killed processes are removed by the next process that creates one."""
+"""Private files and temporary directories, and the cleanup of those that killed processes left behind."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_directories_of_users_are_not_removed(tmp_path: Path, monkeypatch: pytes
     assert len(os.listdir(tmp_path)) == 3
 
 
-def test_links_in_directories_that_programs_have_protected_are_removed_and_not_followed(ordinary_user):
+def test_symlinks_in_protected_directories_are_removed_and_not_followed(ordinary_user):
     directory = PrivateDir()
     with PrivateDir() as home:
         letter = Path(home, "letter")
@@ -105,12 +105,12 @@ def test_the_contents_of_mounts_stay(tmp_path: Path):
     command = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"])]
     ended = subprocess.run([*command, sys.executable, "-c", MOUNT, tmp_path], capture_output=True, text=True)
     if "unshare failed" in ended.stderr:
-        pytest.skip(f"this machine rejects namespaces: {ended.stderr[-200:]}")
+        pytest.skip(f"the host does not allow namespaces: {ended.stderr[-200:]}")
     assert (ended.stdout, (tmp_path / "letter").read_text()) == ("removed True\n", "mine"), ended.stderr
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has nodes that run programs")
-def test_what_programs_write_is_on_the_list_of_private_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has real nodes")
+def test_written_files_are_registered_as_private_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     write_private_file(tmp_path / "token", "secret")
     keep_private(tmp_path / "later")
@@ -152,7 +152,7 @@ def test_a_failed_write_keeps_the_old_file(tmp_path: Path):
     assert (path.read_text(), os.listdir(tmp_path)) == ("old", ["token"])
 
 
-def test_programs_that_write_the_same_file_do_not_mix_their_data(tmp_path: Path):
+def test_concurrent_writers_of_a_file_do_not_mix_their_data(tmp_path: Path):
     """Such as two backups of which the first takes longer than the time between them."""
     path = tmp_path / "backup.db"
     with open_private_file(path) as first:
@@ -167,13 +167,13 @@ def test_programs_that_write_the_same_file_do_not_mix_their_data(tmp_path: Path)
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="files cannot be locked there")
-def test_drafts_of_killed_programs_are_removed(tmp_path: Path):
+def test_drafts_of_killed_processes_are_removed(tmp_path: Path):
     path = tmp_path / "token"
     with open_private_file(path):
         (draft,) = drafts_of(path)
         os.utime(draft, (0, 0))
         write_private_file(path, "other")
-        assert draft.exists(), "its program is running"
+        assert draft.exists(), "its process is running"
     draft.touch()
     os.utime(draft, (0, 0))
     write_private_file(path, "new")

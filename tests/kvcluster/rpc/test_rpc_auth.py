@@ -1,4 +1,4 @@
-"""Authentication and permissions: which calls a user may make, and users identified by tokens, passwords and certificates.
+"""Authentication by token, password and certificate, and the authorization of calls.
 
 tests/kvcluster/differential compares the Auth service with a real etcd.
 """
@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from kvcluster import pb
 from kvcluster.errors import ConfigError
-from kvcluster.member import LeaseAnswer, Member
+from kvcluster.member import LeaseResponse, Member
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.rpc import AuthOptions
 from kvcluster.wire import HIGH_WATER_BYTES
@@ -356,7 +356,7 @@ def test_leases_cannot_be_revoked_or_renewed_without_a_user(bench: Bench) -> Non
 def test_keys_of_a_lease_are_checked_as_the_leader_reports_them(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower may not have applied yet that a key was attached."""
     alice = log_in(bench, "alice", "a")
-    response = LeaseAnswer(1, 1, 1, 60, 60, (b"a1", b"secret"))
+    response = LeaseResponse(1, 1, 1, 60, 60, (b"a1", b"secret"))
     monkeypatch.setattr(LeaderRequests, "time_to_live", lambda requests, id, done: done(response))
     assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7, keys=True), alice) == NOT_ALLOWED
     assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7), alice).TTL == 60
@@ -443,7 +443,7 @@ def test_watches_of_a_deleted_user_end_if_the_client_does_not_read(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each cancelled watch adds an unread response, so the stream ends before all watches are cancelled."""
-    monkeypatch.setattr("kvcluster.rpc.watch.MAX_UNREAD_ANSWERS", 1)
+    monkeypatch.setattr("kvcluster.rpc.watch.MAX_UNREAD_RESPONSES", 1)
     root, stream = log_in(bench, "root", "r"), bench.watch({"token": log_in(bench, "alice", "a")})
     for _ in range(3):
         stream.create(b"a")

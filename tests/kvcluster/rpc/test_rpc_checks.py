@@ -1,4 +1,4 @@
-"""The check that a transaction writes no key twice, compared with a simple, slow implementation on random transactions."""
+"""The duplicate-key check of transactions, compared with a reference implementation on random input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sends the same requests to a real etcd 3.5.1 and to our server. Both must give the same responses, error codes and messages.
+"""Differential tests: etcd 3.5.1 and our server must return the same responses, error codes and messages.
 
 Cluster ids, member ids and raft terms are not compared. Both stores begin empty and get the requests in the same order, so that
 revisions are equal, too.

@@ -1,4 +1,4 @@
-"""The limit of the work for large requests in each turn of the event loop, and its fair distribution among clients."""
+"""Fair queuing of expensive requests: the work budget per turn, and how clients share it."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_small_request_overtakes_the_first_large_ones_of_many_clients(bench: Ben
 
 
 def test_large_request_is_served_although_new_clients_never_stop_coming(bench: Bench) -> None:
-    """For example those of a program that opens a connection for each request."""
+    """For example those of a client that opens a connection for each request."""
     _, large = (
         begin(bench, client, request=pb.RangeRequest(**ALL_KEYS, serializable=True)) for client in ("first", "patient")
     )

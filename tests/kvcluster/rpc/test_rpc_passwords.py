@@ -1,4 +1,4 @@
-"""Password checks, which are slow on purpose: many of them must not delay other clients, nor reveal which users exist."""
+"""bcrypt password checks must neither delay other clients nor reveal which users exist."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.member import LeaseAnswer
+from kvcluster.member import LeaseResponse
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.wire import HIGH_WATER_BYTES
 
@@ -264,7 +264,7 @@ def test_watch_of_a_slow_client_is_cancelled_if_its_events_are_compacted(bench: 
 
 @pytest.mark.pure
 def test_too_many_unread_responses_end_the_stream(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvcluster.rpc.watch.MAX_UNREAD_ANSWERS", 10)
+    monkeypatch.setattr("kvcluster.rpc.watch.MAX_UNREAD_RESPONSES", 10)
     reader, flood = bench.watch(), bench.watch()
     for _ in range(2):  # responses that the client has read do not count
         flood.call.buffered_bytes = HIGH_WATER_BYTES + 1
@@ -382,14 +382,14 @@ def test_keep_alive_responses_come_in_order(bench: Bench) -> None:
 
 @pytest.mark.pure
 def test_renewals_on_one_stream_do_not_wait_for_each_other(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A client may renew hundreds of leases on a stream, and each answer of the leader takes as long as a write."""
-    asked: dict[int, Callable[[LeaseAnswer], None]] = {}
+    """A client may renew hundreds of leases on a stream, and each response from the leader takes as long as a write."""
+    asked: dict[int, Callable[[LeaseResponse], None]] = {}
     monkeypatch.setattr(LeaderRequests, "renew", lambda requests, id, done: asked.update({id: done}))
     stream = bench.keep_alive()
     for id in (1, 2, 3):
         assert stream.send(pb.LeaseKeepAliveRequest(ID=id)) == []
     for id, responses in ((2, []), (1, [1, 2]), (3, [3])):
-        asked[id](LeaseAnswer(1, 1, 1, 60, 60))
+        asked[id](LeaseResponse(1, 1, 1, 60, 60))
         assert [response.ID for response in stream.responses()] == responses
 
 
@@ -417,7 +417,7 @@ def test_cancelled_keep_alive_stream_drops_its_requests() -> None:
     assert stream.call.sent == [] and lost.member.pending_count == 0
 
 
-def test_thousands_of_delayed_keep_alives_are_answered_in_one_turn(bench: Bench) -> None:
+def test_thousands_of_delayed_keep_alives_complete_in_one_turn(bench: Bench) -> None:
     """A client renews all its leases on one stream. While there is no leader, its requests accumulate."""
     bench.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=1, TTL=50))
     bench.member.lessor.demote()

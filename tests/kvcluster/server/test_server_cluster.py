@@ -1,4 +1,4 @@
-"""Three servers in one process that talk over TCP: election, replication, failover, and the return of a member without data."""
+"""Three servers over TCP: election, replication, failover, and the return of a member without data."""
 
 from __future__ import annotations
 

@@ -235,7 +235,7 @@ async def test_lost_connection_removes_its_watchers(server: Server):
 
 
 async def test_nothing_is_written_to_a_lost_connection(server: Server):
-    """It is lost before the end of the turn in which its requests are answered."""
+    """It is lost before the end of the turn in which its requests are handled."""
     caller = await open_caller(server)
     assert (await caller.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"k", value=bytes(100_000)))).ok
     (protocol,) = server.client_port.connections

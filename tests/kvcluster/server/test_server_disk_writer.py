@@ -1,4 +1,4 @@
-"""How a member writes its log: shared fsyncs, and disks that are full or fail."""
+"""How a member writes its WAL: group commit, full disks and failed fsyncs."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ async def test_renewals_of_leases_do_not_wait_for_the_disk(disk: Disk):
     disk.on_sync = lambda: driver.loop.call_soon_threadsafe(sent_before.put_nowait, list(sent))
     driver.start()
     try:
-        driver.member.leader_requests.renew(7, lambda answer: None)
+        driver.member.leader_requests.renew(7, lambda result: None)
         driver.deliver(Message(MessageType.APP, 1, 2, term=1, entries=[Entry(1, 1, EntryType.NORMAL, b"")]))
         assert [type(message) for message in await sent_before.get()] == [LeaseRequest]
     finally:

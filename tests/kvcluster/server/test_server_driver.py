@@ -160,20 +160,20 @@ async def test_stop_fails_pending_and_later_requests(driver: Driver):
 
 
 @pytest.mark.parametrize("is_read", [False, True])
-async def test_answer_that_raises_fails_only_its_own_request(
+async def test_callback_that_raises_fails_only_its_own_request(
     driver: Driver, caplog: pytest.LogCaptureFixture, is_read: bool
 ):
     responses: list[Any] = []
 
-    def answer(result: Any) -> None:
+    def on_result(result: Any) -> None:
         responses.append(result)
         if len(responses) == 1:
             raise ZeroDivisionError("a bug")
 
     if is_read:
-        driver.member.read_barrier(answer)
+        driver.member.read_barrier(on_result)
     else:
-        driver.member.propose(ops.PUT, pb.PutRequest(key=b"a").SerializeToString(), answer)
+        driver.member.propose(ops.PUT, pb.PutRequest(key=b"a").SerializeToString(), on_result)
     results: list[Any] = []
     put(driver, b"b", results)
     await driver.until(lambda: bool(results))

@@ -19,7 +19,7 @@ import pytest
 from kvcluster.server import Server
 from kvcluster.server.gateway import Gateway, build_routes
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.watch import State
+from kvcluster.watch import WatcherState
 from kvcluster.wire import codes
 from tests.processes import run_etcd
 
@@ -206,7 +206,7 @@ def etcd(tmp_path: Path) -> Iterator[str]:
 
 
 async def test_gateway_gives_the_same_responses_as_etcd(start: StartServer, etcd: str):
-    """By default, etcd accepts requests from web pages of every origin. Ours does that with --cors=*."""
+    """By default, etcd accepts requests from every origin. Ours does that with --cors=*."""
     server = await start(cors=("*",))
     assert await responses_of(server.client_url) == await responses_of(etcd)
 
@@ -261,7 +261,7 @@ async def test_watch_that_is_not_read_becomes_unsynced(server: Server, session: 
     value = "A" * 400_000
     for _ in range(60):
         await post(session, server, "kv/put", key="Zm9v", value=value)
-    assert server.member.hub.count(State.UNSYNCED) == 1
+    assert server.member.hub.count(WatcherState.UNSYNCED) == 1
     writer.transport.abort()
 
 

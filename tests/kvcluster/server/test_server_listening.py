@@ -1,4 +1,4 @@
-"""Sockets that listen, of both servers."""
+"""The listening sockets of the store and the API server."""
 
 from __future__ import annotations
 

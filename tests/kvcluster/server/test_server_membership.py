@@ -318,7 +318,7 @@ async def test_learner_can_be_promoted_through_a_follower(cluster: Cluster):
 @pytest.mark.parametrize(("members", "needed"), [(1, 0), (2, 2), (3, 3), (4, 3), (5, 4), (6, 4)])
 def test_adding_a_member_needs_a_connected_quorum_that_includes_it(members: int, needed: int, is_learner: bool):
     known = Network(members)[1].membership
-    names = dict.fromkeys(known.seats, "started")
+    names = dict.fromkeys(known.members, "started")
     for connected in range(members + 1):
         with nullcontext() if connected >= needed else pytest.raises(UnhealthyClusterError):
             membership.add(known, names, 9, ("http://new:1",), is_learner, lambda id, limit=connected: id <= limit)
@@ -391,11 +391,11 @@ async def test_joining_member_must_name_all_members(cluster: Cluster):
         await cluster.start("m2")
 
 
-async def test_joining_needs_a_member_that_answers():
+async def test_joining_needs_a_member_that_responds():
     cluster = Cluster(free_ports(2))
     cluster.add_url("m0")
     cluster.add_url("m1")
-    with pytest.raises(ConfigError, match="no member of the cluster answers"):
+    with pytest.raises(ConfigError, match="no member of the cluster responds"):
         await cluster.start("m1")
 
 

@@ -1,4 +1,4 @@
-"""etcd's RPCs over a socket, with the client of grpc.aio. Each test runs with both --transport values, native and grpcio.
+"""etcd's RPCs over a socket with the grpc.aio client, on both transports (native and grpcio).
 
 What each RPC does is tested in rpc/ and etcdctl/; these tests check that requests and responses arrive.
 """

@@ -26,7 +26,7 @@ from kvcluster.peer import ask_membership
 from kvcluster.security.pki import load_pair, make_authority, parse_request, sign_request
 from kvcluster.security.tls import (
     RELOAD_TICKS,
-    ServerTls,
+    ReloadingTls,
     build_peer_client_context,
     build_server_context,
     common_name_of,
@@ -330,7 +330,7 @@ async def test_new_files_for_connections_between_members_are_loaded(authority: A
 
 
 def test_certificate_that_changes_while_it_is_loaded_is_reported(authority: Authority, monkeypatch: pytest.MonkeyPatch):
-    tls = ServerTls(server_files(authority))
+    tls = ReloadingTls(server_files(authority))
     cert_file, _ = authority.issue("server")
     os.utime(cert_file, ns=(1, 1))
     monkeypatch.setattr(

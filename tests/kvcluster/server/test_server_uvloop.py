@@ -43,7 +43,7 @@ async def _call_over_http1_and_grpc() -> None:
     await server.stop()
 
 
-def test_server_on_uvloop_answers_http1_and_grpc():
+def test_server_on_uvloop_serves_http1_and_grpc():
     run(_call_over_http1_and_grpc())
 
 

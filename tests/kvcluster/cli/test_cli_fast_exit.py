@@ -1,4 +1,4 @@
-"""The fast exit of commands: exit code, output and atexit functions work as usual, but objects are not freed one by one."""
+"""Fast exit: exit code, output and atexit functions work as usual, but objects are not finalized."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from kvcluster.cli.running import run_command
 from tests.waiting import WAIT_S
 
-PROGRAM = """
+SCRIPT = """
 import atexit, sys
 from kvcluster.process.fast_exit import fast_exit
 
@@ -38,7 +38,7 @@ with fast_exit():
     ],
 )
 def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code: int, error: str):
-    command = [sys.executable, "-c", PROGRAM.format(end=end)]
+    command = [sys.executable, "-c", SCRIPT.format(end=end)]
     run = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S, check=False)
     assert (run.returncode, run.stdout) == (code, "said registered\n")
     assert error in run.stderr
@@ -46,7 +46,7 @@ def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code:
 
 @pytest.mark.parametrize("lines", [1, 100_000])
 def test_a_command_whose_output_nobody_reads_ends_without_a_message(lines: int):
-    program = f"""
+    script = f"""
 import sys
 from kvcluster.cli.running import run_command
 
@@ -58,7 +58,7 @@ async def command():
 
 sys.exit(run_command(command, OSError))
 """
-    command = [sys.executable, "-c", program]
+    command = [sys.executable, "-c", script]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as run:
         run.stdout.close()
         run.stdin.close()
@@ -68,7 +68,7 @@ sys.exit(run_command(command, OSError))
 
 def test_an_error_is_reported_although_nobody_reads_the_output():
     """Such as that of a server that was started with `| head -1`, and whose disk fails later."""
-    program = """
+    script = """
 import sys
 from kvcluster.cli.running import run_command
 
@@ -79,7 +79,7 @@ async def command():
 
 sys.exit(run_command(command, OSError))
 """
-    command = [sys.executable, "-c", program]
+    command = [sys.executable, "-c", script]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as run:
         assert run.stdout.readline() == b"ready\n"
         run.stdout.close()

@@ -7,13 +7,13 @@ import gc
 import itertools
 
 from kvcluster import connect
-from kvcluster.process.gc_tuning import LONG_S, YOUNG, Collector
+from kvcluster.process.gc_tuning import LONG_S, YOUNG, GcTuner
 from kvcluster.server import Server
 
 
 def test_objects_are_frozen_after_a_long_collection_of_an_older_generation():
     now, frozen = [0.0], []
-    collector = Collector(clock=lambda: now[0], freeze=lambda: frozen.append(now[0]))
+    collector = GcTuner(clock=lambda: now[0], freeze=lambda: frozen.append(now[0]))
 
     def collect(generation: int, took_s: float) -> int:
         collector.on_collection("start", {"generation": generation})
@@ -27,7 +27,7 @@ def test_objects_are_frozen_after_a_long_collection_of_an_older_generation():
 
 
 def test_collections_become_rarer_while_they_are_long_and_find_little():
-    collector = Collector(clock=itertools.count(step=2 * LONG_S).__next__, freeze=lambda: None, most_young=4 * YOUNG)
+    collector = GcTuner(clock=itertools.count(step=2 * LONG_S).__next__, freeze=lambda: None, max_young=4 * YOUNG)
 
     def collect(garbage: int) -> int:
         for phase in ("start", "stop"):
@@ -44,7 +44,7 @@ def test_collections_become_rarer_while_they_are_long_and_find_little():
 
 def test_last_server_that_stops_restores_the_settings():
     thresholds, callbacks = gc.get_threshold(), list(gc.callbacks)
-    first, second = Collector(), Collector()
+    first, second = GcTuner(), GcTuner()
     first.stop()
     first.start()
     second.start()

@@ -1,4 +1,4 @@
-"""The figures of a result by name, as used in the table, in comparisons and in --fail-if.
+"""The named metrics of a result, as used in reports, in comparisons and in --fail-if.
 
 throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
 of watches  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
@@ -34,35 +34,35 @@ LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
 NEEDED = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 
 
-class Figure(NamedTuple):
-    """better: "more" or "less", or "" if neither is better."""
+class Metric(NamedTuple):
+    """A metric's description. `better` is "more", "less", or empty if neither is better."""
 
     title: str
     unit: str
     better: str
 
 
-FIGURES: dict[str, Figure] = {
-    "throughput": Figure("throughput", "/s", "more"),
-    "mb_per_s": Figure("bytes moved", "MB/s", "more"),
-    "errors": Figure("errors", "", "less"),
-    **{f"{name}_ms": Figure(f"latency {name}", "ms", "less") for name in LATENCIES},
-    "cpu_us_per_op": Figure("server CPU per operation", "µs", "less"),
-    "rss_mb": Figure("server memory, resident", "MB", "less"),
-    "generator_share": Figure("generator CPU, of a core per worker", "", ""),
-    "puts_per_s": Figure("puts", "/s", "more"),
-    "fan_out": Figure("events delivered per put", "", ""),
-    "events_per_response": Figure("events per response", "", ""),
-    "skew_p99_ms": Figure("skew between watchers, p99", "ms", "less"),
-    "lag_p99": Figure("lag behind the newest revision, p99", "revisions", "less"),
-    "lost": Figure("events lost", "", "less"),
-    "duplicates": Figure("events delivered twice", "", "less"),
-    "out_of_order": Figure("events out of order", "", "less"),
+METRICS: dict[str, Metric] = {
+    "throughput": Metric("throughput", "/s", "more"),
+    "mb_per_s": Metric("bytes moved", "MB/s", "more"),
+    "errors": Metric("errors", "", "less"),
+    **{f"{name}_ms": Metric(f"latency {name}", "ms", "less") for name in LATENCIES},
+    "cpu_us_per_op": Metric("server CPU per operation", "µs", "less"),
+    "rss_mb": Metric("server memory, resident", "MB", "less"),
+    "generator_share": Metric("generator CPU, of a core per worker", "", ""),
+    "puts_per_s": Metric("puts", "/s", "more"),
+    "fan_out": Metric("events delivered per put", "", ""),
+    "events_per_response": Metric("events per response", "", ""),
+    "skew_p99_ms": Metric("skew between watchers, p99", "ms", "less"),
+    "lag_p99": Metric("lag behind the newest revision, p99", "revisions", "less"),
+    "lost": Metric("events lost", "", "less"),
+    "duplicates": Metric("events delivered twice", "", "less"),
+    "out_of_order": Metric("events out of order", "", "less"),
 }
 
 
-def figures_of(result: Mapping[str, Any]) -> dict[str, float]:
-    """The figures of this result, in the order of FIGURES."""
+def metrics_of(result: Mapping[str, Any]) -> dict[str, float]:
+    """The metrics of this result, in the order of METRICS."""
     found: dict[str, float] = {
         "throughput": result["throughput"],
         "mb_per_s": result.get("mb_per_s", 0.0),
@@ -80,11 +80,11 @@ def figures_of(result: Mapping[str, Any]) -> dict[str, float]:
                 found[name] = watch[name]
         found["skew_p99_ms"] = watch.get("skew_ms", {}).get("p99", 0.0)
         found["lag_p99"] = watch.get("lag_revisions", {}).get("p99", 0.0)
-    return {name: found[name] for name in FIGURES if name in found}
+    return {name: found[name] for name in METRICS if name in found}
 
 
-def surroundings_of(result: Mapping[str, Any]) -> list[str]:
-    """Lines that name the server's version, and the machine and its load; fewer for old files."""
+def describe_environment(result: Mapping[str, Any]) -> list[str]:
+    """Returns report lines for the server's version, the host and its load. Old files yield fewer."""
     lines = [f"Server version: {result['server_version']}"] if result.get("server_version") else []
     if machine := result.get("machine"):
         loads = [f"{load:g}" for load in machine["load"] if load is not None]
@@ -123,7 +123,7 @@ def encode_json(result: Mapping[str, Any]) -> str:
 
 
 def show(value: float) -> str:
-    """A number as text: with thousands separators, and fewer decimals the larger it is."""
+    """Formats a number with thousands separators, and with fewer decimals the larger it is."""
     if value == int(value) and abs(value) < 1e15:
         return f"{int(value):,}"
     if abs(value) >= 1000:
@@ -131,38 +131,40 @@ def show(value: float) -> str:
     return f"{value:,.1f}" if abs(value) >= 100 else f"{value:,.2f}" if abs(value) >= 1 else f"{value:.3f}"
 
 
-class ConditionError(ConfigError):
-    """An invalid condition."""
+class FailConditionError(ConfigError):
+    """An invalid --fail-if condition."""
 
 
-class Condition(NamedTuple):
-    """One condition. Created by `parse_condition`."""
+class FailCondition(NamedTuple):
+    """A --fail-if condition. Create it with `parse_condition`."""
 
-    figure: str
+    metric: str
     comparison: str
     number: float
 
     def failure(self, result: Mapping[str, Any]) -> str | None:
-        """Returns why the run fails: the condition is true, or the result does not have the figure. Otherwise None."""
-        figures = figures_of(result)
-        if self.figure not in figures:
-            return f"{self}: this run has no {self.figure}"
-        value = figures[self.figure]
+        """Returns why the run fails: the condition is true, or the result does not have the metric. Otherwise None."""
+        metrics = metrics_of(result)
+        if self.metric not in metrics:
+            return f"{self}: this run has no {self.metric}"
+        value = metrics[self.metric]
         return f"{self}: it is {show(value)}" if _OPERATORS[self.comparison](value, self.number) else None
 
     def __str__(self) -> str:
-        return f"{self.figure} {self.comparison} {self.number:g}"
+        return f"{self.metric} {self.comparison} {self.number:g}"
 
 
-def parse_condition(text: str) -> Condition:
-    """Raises ConditionError."""
+def parse_condition(text: str) -> FailCondition:
+    """Parses a condition such as "p99_ms > 20". Raises FailConditionError."""
     found = _PATTERN.fullmatch(text)
     if found is None:
-        raise ConditionError(f"--fail-if {text!r}: expected a figure, a comparison and a number, as in 'p99_ms > 20'")
-    figure, comparison, number = found.groups()
-    if figure not in FIGURES:
-        raise ConditionError(f"--fail-if {text!r}: unknown figure {figure!r}; expected one of {', '.join(FIGURES)}")
-    return Condition(figure, comparison, float(number))
+        raise FailConditionError(
+            f"--fail-if {text!r}: expected a metric, a comparison and a number, as in 'p99_ms > 20'"
+        )
+    metric, comparison, number = found.groups()
+    if metric not in METRICS:
+        raise FailConditionError(f"--fail-if {text!r}: unknown metric {metric!r}; expected one of {', '.join(METRICS)}")
+    return FailCondition(metric, comparison, float(number))
 
 
 def build_csv(result: Mapping[str, Any]) -> str:

@@ -11,7 +11,7 @@ import pytest
 from kvcluster.bench import Plan, build_result
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import (
-    ConditionError,
+    FailConditionError,
     build_csv,
     build_html,
     build_text,
@@ -88,7 +88,7 @@ def test_text_report_of_an_interrupted_run_begins_with_the_reason():
 
 
 def test_reports_of_a_run_without_operations():
-    result = build_result(Plan(workload="put"), [], interrupted="no answer for 3 s").to_json()
+    result = build_result(Plan(workload="put"), [], interrupted="no response for 3 s").to_json()
     assert "INTERRUPTED" in build_text(result)
     assert build_csv(result) == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms\n"
     assert "<svg" not in build_html(result)
@@ -120,7 +120,7 @@ def test_comparison_of_two_results():
     assert rows["throughput"].verdict == "same"
     assert rows["errors"].ratio == 1.0
     table = compare_text([slow], [fast], "a.json", "b.json")
-    assert table.splitlines()[0].split() == ["figure", "a.json", "b.json", "ratio"]
+    assert table.splitlines()[0].split() == ["metric", "a.json", "b.json", "ratio"]
     assert "a.json: the generator was saturated." in table
 
 
@@ -139,7 +139,7 @@ def test_comparison_of_several_runs_shows_their_spread(tmp_path: Path):
 
 
 def test_generator_that_waits_for_the_cpu_is_saturated():
-    """On a busy machine it uses little CPU, and still the server is not the limit."""
+    """On a busy host it uses little CPU, and yet the server is not the bottleneck."""
     share = {
         **Recorder().share(), "unit": "puts", "begun_s": 0.0, "ended_s": 1.0, "cpu_s": 0.3, "cpu_share": 0.3,
         "waited_share": 0.65, "longest_delay_s": 0.4, "interrupted": None, "extra": {},
@@ -154,14 +154,14 @@ def test_generator_that_waits_for_the_cpu_is_saturated():
      ("errors != 0", False), ("p99.9_ms >= 1e3", False), ("rss_mb <= 2000", True), ("lost > 0", True)],
 )  # fmt: skip
 def test_fail_if_condition(condition: str, is_met: bool):
-    """A condition on a figure that the result does not have counts as met, so that the command fails."""
+    """A condition on a metric that the result does not have counts as met, so that the command fails."""
     failure = parse_condition(condition).failure(make_result())
     assert (failure is not None) == is_met
 
 
 @pytest.mark.parametrize("text", ["", "p99_ms", "p99_ms > fast", "speed > 3", "p99_ms >> 3", "1 < p99_ms"])
 def test_invalid_fail_if_conditions_are_rejected(text: str):
-    with pytest.raises(ConditionError, match="--fail-if"):
+    with pytest.raises(FailConditionError, match="--fail-if"):
         parse_condition(text)
 
 

@@ -1,4 +1,4 @@
-"""The clock whose time tests can move."""
+"""VirtualClock, the clock that tests advance."""
 
 from __future__ import annotations
 

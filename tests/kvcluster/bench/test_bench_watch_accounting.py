@@ -1,4 +1,4 @@
-"""The figures of watch tests: lost, repeated, reordered and late events. Also the cost of counting a delivery."""
+"""Watch benchmark accounting: lost, duplicate, reordered and late events, and the cost of counting a delivery."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from kvcluster import pb
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching.batch import BatchMemo
 from kvcluster.bench.watching.deliveries import MAX_SAMPLED_REVISIONS, Deliveries, Watchers
-from kvcluster.bench.watching.figures import merge, share_of
+from kvcluster.bench.watching.metrics import merge, share_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
-from kvcluster.bench.watching.selection import Selection
+from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.watching.stamp import read_stamp, read_stamp_text, stamp_text, stamp_value
 from tests.call_counter import CountedCalls
 
@@ -30,7 +30,7 @@ class Reader:
     """Receives the responses of one watch stream. `others`: those that the fast path passes on to the protobuf library."""
 
     def __init__(self, watchers: int = 3) -> None:
-        selection = Selection(b"bench/", "prefix", 1, 1)
+        selection = KeySelection(b"bench/", "prefix", 1, 1)
         self.now_ns = 1
         self.recorder = Recorder()
         self.deliveries = Deliveries(self.recorder, lambda: self.now_ns)
@@ -180,14 +180,14 @@ def test_shares_of_the_workers_are_merged():
     }  # fmt: skip
 
 
-def test_figures_without_any_delivery_are_zero():
+def test_metrics_without_any_delivery_are_zero():
     block = merge([share_of(Reader().deliveries)])
     assert block["fan_out"] == block["events_per_response"] == block["puts_per_s"] == block["delivering_s"] == 0
 
 
 def test_expected_events_are_computed_from_the_puts():
     for watched, counts in {"prefix": [9, 9, 9], "key": [3, 2, 2], "overlapping": [5, 4, 4]}.items():
-        selection = Selection(b"bench/", watched, 4, 8)
+        selection = KeySelection(b"bench/", watched, 4, 8)
         expect = selection.expected(10, failed=[1])  # of the four keys: 3, 2, 2, 2
         assert [expect(watcher) for watcher in (0, 1, 2)] == counts
         written = [selection.key(put) for put in range(10) if put != 1]
@@ -196,10 +196,10 @@ def test_expected_events_are_computed_from_the_puts():
 
 
 def test_selection_of_keys_and_ranges():
-    assert Selection(b"bench/", "prefix", 4, 2).watch(3) == (b"bench/", b"bench0")
-    assert Selection(b"bench/", "key", 4, 2).watch(5) == (b"bench/01", b"")
-    assert Selection(b"bench/", "overlapping", 4, 2).watch(2) == (b"bench/02", b"bench/03\0")
-    assert Selection(b"bench/", "key", 1000, 2).key(999) == b"bench/999"
+    assert KeySelection(b"bench/", "prefix", 4, 2).watch(3) == (b"bench/", b"bench0")
+    assert KeySelection(b"bench/", "key", 4, 2).watch(5) == (b"bench/01", b"")
+    assert KeySelection(b"bench/", "overlapping", 4, 2).watch(2) == (b"bench/02", b"bench/03\0")
+    assert KeySelection(b"bench/", "key", 1000, 2).key(999) == b"bench/999"
 
 
 def test_time_stamps_in_values():

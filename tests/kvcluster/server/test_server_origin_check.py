@@ -1,4 +1,4 @@
-"""Requests from web pages, checked by the headers Host and Origin: any page in a browser can send requests to 127.0.0.1."""
+"""Host and Origin checks against CSRF and DNS rebinding: any site in a browser can send requests to 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from kvcluster.server import Server
-from kvcluster.server.origin_check import PageRules
+from kvcluster.server.origin_check import OriginPolicy
 
 from .conftest import StartServer
 
@@ -50,9 +50,7 @@ async def test_advertised_and_whitelisted_host_names_are_accepted(
 
 
 @pytest.mark.parametrize("origin", ["http://evil.example", "null"])
-async def test_requests_from_foreign_pages_are_rejected(
-    server: Server, session: aiohttp.ClientSession, origin: str
-) -> None:
+async def test_cross_origin_requests_are_rejected(server: Server, session: aiohttp.ClientSession, origin: str) -> None:
     """Browsers send such a POST without a preflight request, and only hide the response from the page."""
     status, text, headers = await send(session, server, "/v3/kv/put", Origin=origin)
     assert status == 403 and "--cors" in text and "Access-Control-Allow-Origin" not in headers
@@ -61,7 +59,7 @@ async def test_requests_from_foreign_pages_are_rejected(
         await session.ws_connect(f"{server.client_url}/v3/watch", headers={"Origin": origin})
 
 
-async def test_pages_of_allowed_origins_are_accepted(start: StartServer, session: aiohttp.ClientSession) -> None:
+async def test_allowed_origins_are_accepted(start: StartServer, session: aiohttp.ClientSession) -> None:
     server = await start(cors=("http://friend.example",))
     status, _, headers = await send(session, server, "/v3/kv/put", Origin="http://friend.example")
     assert status == 200 and headers["Access-Control-Allow-Origin"] == "http://friend.example"
@@ -76,21 +74,21 @@ async def test_pages_of_allowed_origins_are_accepted(start: StartServer, session
 
 
 class NetworkTransport(asyncio.Transport):
-    """A connection to this machine's address in the local network."""
+    """A connection to the host's address in the local network."""
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return ("192.0.2.1", 2379) if name == "sockname" else default
 
 
-def test_pages_with_a_rebound_name_are_rejected_on_every_address() -> None:
-    """A page may also point its name at this machine's address in the local network. Other clients may use any name there."""
-    rules = PageRules(advertised_hosts=("store.example",))
+def test_dns_rebinding_is_rejected_on_every_address() -> None:
+    """A page may also point its name at the host's address in the local network. Other clients may use any name there."""
+    rules = OriginPolicy(advertised_hosts=("store.example",))
     for host, is_rejected in (("rebound.example:2379", True), ("store.example:2379", False), ("192.0.2.1:2379", False)):
         own = {"Host": host, "Origin": f"http://{host}"}
         request = make_mocked_request("POST", "/v3/kv/put", own, transport=NetworkTransport())
         assert (rules.reject(request) is not None) == is_rejected, host
-        program = make_mocked_request("POST", "/v3/kv/put", {"Host": host}, transport=NetworkTransport())
-        assert rules.reject(program) is None
+        api_request = make_mocked_request("POST", "/v3/kv/put", {"Host": host}, transport=NetworkTransport())
+        assert rules.reject(api_request) is None
 
 
 async def test_grpc_calls_are_accepted_with_any_host_name(server: Server) -> None:

@@ -1,4 +1,4 @@
-"""Closed and open loops: when they send requests, and what they count as latency. Uses a clock that the tests control."""
+"""Closed-loop and open-loop load generation on a fake clock: when requests are sent, and what counts as latency."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class FakeTime:
 
 
 class FakeConnection:
-    """Records calls, which the test answers in order with `respond`."""
+    """Records calls, which the test completes in order with `respond`."""
 
     def __init__(self) -> None:
         self.is_closed = False

@@ -9,8 +9,8 @@ from itertools import pairwise
 
 from kvcluster.bench import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.watching import Batch, Deliveries, Done, Watchers, Writer, Written, follow, share_of
-from kvcluster.bench.workloads import Context
+from kvcluster.bench.watching import Batch, Deliveries, Done, StampedWriter, Watchers, WriteReport, follow, share_of
+from kvcluster.bench.workloads import WorkerContext
 from tests.waiting import WAIT_S
 
 PLAN = Plan(workload="watch", clients=3, put_total=20, warm_up_s=0.0, timeout_s=WAIT_S)
@@ -24,7 +24,7 @@ class Run:
 
     def __init__(self, plan: Plan, readers: int = 1, write: Callable[[int, Done], object] | None = None) -> None:
         self.contexts = [
-            Context(plan, index, readers + 1, Recorder(), self._teller(index)) for index in range(readers + 1)
+            WorkerContext(plan, index, readers + 1, Recorder(), self._teller(index)) for index in range(readers + 1)
         ]
         self.deliveries = [Deliveries(context.recorder, context.now_ns) for context in self.contexts[:-1]]
         self.watchers = [Watchers(1, lambda number: lambda key: True) for _ in range(readers)]
@@ -32,9 +32,9 @@ class Run:
         """Numbers of puts whose events do not reach the first reader."""
         self.numbers: list[int] = []
         self.stamps: list[int] = []
-        self.resets: list[Written] = []
+        self.resets: list[WriteReport] = []
         self.respond = write or (lambda number, done: done(None))
-        self.writer = Writer(self.contexts[-1], self._write)
+        self.writer = StampedWriter(self.contexts[-1], self._write)
 
     def _teller(self, index: int) -> Callable[[object], None]:
         def broadcast(data: object) -> None:
@@ -60,15 +60,15 @@ class Run:
 
         asyncio.get_running_loop().call_soon(self.respond, number, finish)
 
-    def missing(self, reader: int, written: Written) -> int:
+    def missing(self, reader: int, written: WriteReport) -> int:
         return written.puts - len(written.failed) - self.watchers[reader].counts[1]
 
-    def reset(self, reader: int, written: Written) -> None:
+    def reset(self, reader: int, written: WriteReport) -> None:
         self.resets.append(written)
         self.contexts[reader].recorder.begin()
         self.deliveries[reader].begin()
 
-    async def run(self) -> list[Written | None]:
+    async def run(self) -> list[WriteReport | None]:
         following = [
             follow(
                 self.contexts[reader],
@@ -84,7 +84,7 @@ class Run:
 
 async def test_writer_makes_exactly_the_planned_puts():
     run = Run(PLAN, readers=2)
-    assert await run.run() == [Written(20, [], True)] * 2
+    assert await run.run() == [WriteReport(20, [], True)] * 2
     assert run.numbers == list(range(20))
     assert [share_of(deliveries)["delivered"] for deliveries in run.deliveries] == [20, 20]
     share = run.writer.share()
@@ -96,7 +96,7 @@ async def test_warm_up_ends_when_all_readers_have_its_events():
     (first, second) = await run.run()
     assert first == second and first is not None
     warm_up = run.resets[0].puts
-    assert run.resets == [Written(warm_up, [], False)] * 2 and first.puts == warm_up + 20
+    assert run.resets == [WriteReport(warm_up, [], False)] * 2 and first.puts == warm_up + 20
     assert run.numbers == list(range(warm_up + 20))
     assert [deliveries.events for deliveries in run.deliveries] == [20, 20]
     assert run.writer.share()["puts"] == 20
@@ -112,7 +112,7 @@ async def test_missing_events_are_lost():
 
 async def test_events_of_failed_puts_are_not_expected():
     run = Run(PLAN, write=lambda number, done: done("no space" if number in (3, 4) else None))
-    assert await run.run() == [Written(20, [3, 4], True)]
+    assert await run.run() == [WriteReport(20, [3, 4], True)]
     assert run.contexts[-1].recorder.error_texts == {"no space": 2}
     assert run.writer.share()["puts"] == 18
 
@@ -120,7 +120,7 @@ async def test_events_of_failed_puts_are_not_expected():
 async def test_put_without_a_response_ends_the_run():
     run = Run(replace(PLAN, timeout_s=0.05), write=lambda number, done: number == 5 or done(None))
     (written,) = await run.run()
-    assert run.contexts[-1].interrupted == "no answer for 0.05 s"
+    assert run.contexts[-1].interrupted == "no response for 0.05 s"
     assert written is not None and 5 in written.failed and run.missing(0, written) == 0
 
 

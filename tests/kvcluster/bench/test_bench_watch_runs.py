@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.bench import LoadError, Plan, Progress, run_plan
+from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from tests.waiting import WAIT_S
 
 SMALL = Plan(
@@ -85,7 +85,7 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
         plan = replace(SMALL, endpoints=[await cluster.listen()], duration_s=60.0)
         stopping: list[asyncio.Task[None]] = []
 
-        def on_progress(progress: Progress) -> None:
+        def on_progress(progress: BenchProgress) -> None:
             if progress.operations and not stopping:
                 stopping.append(asyncio.ensure_future(cluster.stop_member(0)))
 
@@ -100,7 +100,7 @@ async def test_result_of_a_cancelled_run_has_no_lost_events():
     async with AsyncCluster(members=1) as cluster:
         running: asyncio.Task[object] | None = None
 
-        def on_progress(progress: Progress) -> None:
+        def on_progress(progress: BenchProgress) -> None:
             if progress.operations and running is not None:
                 running.cancel()
 

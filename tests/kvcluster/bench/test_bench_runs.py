@@ -14,7 +14,7 @@ from dataclasses import replace
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.bench import LoadError, Plan, Progress, run_plan
+from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.workers import receive_in_thread
 from tests.waiting import WAIT_S
@@ -44,7 +44,7 @@ async def url() -> AsyncIterator[str]:
         ("keep-alives", replace(SMALL, workload="lease", leases=5)),
     ],
 )
-async def test_result_has_the_figures_of_the_run(url: str, unit: str, plan: Plan):
+async def test_result_has_the_metrics_of_the_run(url: str, unit: str, plan: Plan):
     result = (await run_plan(replace(plan, endpoints=[url], server_pids=[os.getpid()]))).to_json()
     assert result["error_texts"] == {} and result["interrupted"] is None
     assert result["unit"] == unit and result["operations"] == plan.total
@@ -151,7 +151,7 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
 async def test_result_of_a_cancelled_run_is_kept(url: str):
     seen = asyncio.Event()
 
-    def on_progress(progress: Progress) -> None:
+    def on_progress(progress: BenchProgress) -> None:
         if progress.operations:
             seen.set()
 
@@ -181,7 +181,7 @@ async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.Monke
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
-        with pytest.raises(LoadError, match="does not answer within"):
+        with pytest.raises(LoadError, match="did not respond within"):
             await open_channels([f"127.0.0.1:{silent.getsockname()[1]}"], 1)
 
 

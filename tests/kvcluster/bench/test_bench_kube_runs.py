@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 
 from apiserver.cluster import AsyncLocalCluster
-from kvcluster.bench import LoadError, Plan, Progress, run_plan
+from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
 from kvcluster.bench.kube.objects import STAMP, verb_of
 from kvcluster.bench.recorder import Recorder
@@ -58,7 +58,7 @@ def test_each_line_is_parsed_once_for_all_informers():
     assert informers.recorder.counts == {5000: 3, 4000: 3}, "the latency of a deletion was counted"
 
 
-def test_mark_for_deletion_does_not_count_as_an_event():
+def test_deletion_timestamp_does_not_count_as_an_event():
     metadata = {"name": "x", "resourceVersion": "6", "annotations": {STAMP: stamp_text(5 * MS, 1)}}
     marked = {"type": "MODIFIED", "object": {"metadata": {**metadata, "deletionTimestamp": "2026-01-02T03:04:05Z"}}}
     batch = parse_line(json.dumps(marked).encode(), MS)
@@ -66,7 +66,7 @@ def test_mark_for_deletion_does_not_count_as_an_event():
     assert batch.count == 0
 
 
-def test_repeated_and_reordered_events_are_counted():
+def test_duplicate_and_reordered_events_are_counted():
     informers = Informers()
     for revision in (5, 7, 6, 6, 8):
         informers.receive[0](line("MODIFIED", revision, 4 * MS))
@@ -142,7 +142,7 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
     async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
         stopping: list[asyncio.Task[None]] = []
 
-        def on_progress(progress: Progress) -> None:
+        def on_progress(progress: BenchProgress) -> None:
             if progress.operations and not stopping:
                 stopping.append(asyncio.ensure_future(cluster.stop()))
 

@@ -1,4 +1,4 @@
-"""Reads and writes with text instead of bytes, for the preparations and checks of a test."""
+"""Shortcuts that read and write strings instead of bytes, for the setup and assertions of a test."""
 
 from __future__ import annotations
 
@@ -7,18 +7,40 @@ from kvcluster.cluster.aio import AsyncCluster
 
 
 async def put(cluster: AsyncCluster, key: str | bytes, value: str | bytes) -> int:
-    """Writes the value of a key. Returns the revision."""
+    """Writes a key.
+
+    Args:
+        key: The key. A string is encoded as UTF-8.
+        value: The value. A string is encoded as UTF-8.
+
+    Returns:
+        The revision of the write.
+    """
     return (await cluster.client().put(_encode(key), _encode(value))).revision
 
 
 async def get(cluster: AsyncCluster, key: str | bytes) -> str | None:
-    """The value of a key as text (bytes that are not UTF-8 become \\xNN), or None."""
+    """Reads a key.
+
+    Args:
+        key: The key.
+
+    Returns:
+        The value as a string, with invalid UTF-8 escaped by backslashes, or None if the key does not exist.
+    """
     kv = (await cluster.client().get(_encode(key))).kv
     return None if kv is None else kv.value.decode(errors="backslashreplace")
 
 
 async def keys(cluster: AsyncCluster, prefix: str | bytes = b"") -> list[str]:
-    """The keys that begin with `prefix`, sorted."""
+    """Lists keys.
+
+    Args:
+        prefix: The prefix of the keys. By default, all keys.
+
+    Returns:
+        The keys as strings, sorted.
+    """
     start = _encode(prefix)
     found = await cluster.client().range(start or b"\0", prefix_end(start), keys_only=True)
     return [kv.key.decode(errors="backslashreplace") for kv in found.kvs]

@@ -121,7 +121,7 @@ def test_unknown_subprotocols_are_rejected(kube, path):
 
 @asynccontextmanager
 async def received_socket(data: bytes) -> AsyncIterator[WebSocket]:
-    """The server's side of a WebSocket whose client has sent these bytes and then hung up."""
+    """The server's side of a WebSocket whose client has sent these bytes and then disconnected."""
     received, (near, far) = asyncio.StreamReader(), socket.socketpair()
     received.feed_data(data)
     received.feed_eof()
@@ -143,6 +143,6 @@ def test_arbitrary_bytes_end_a_connection_without_an_error(data: bytes):
 
 async def test_a_client_can_send_a_ping_while_the_server_closes_the_connection():
     """kubectl sends one every few seconds."""
-    client = wsproto.connection.UpgradedConnection(wsproto.ConnectionType.CLIENT)
+    client = wsproto.connection.Connection(wsproto.ConnectionType.CLIENT)
     async with received_socket(client.send(Ping()) + client.send(CloseConnection(1000))) as web_socket:
         await web_socket.close()

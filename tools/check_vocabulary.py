@@ -54,7 +54,14 @@ OPENAPI_FILES = (
 TERMS = (
     Term(r"(sub)?folders?", "directory"),
     Term(r"refus(e[sd]?|ing|als?)", "reject, deny"),
-    Term(r"(un)?answer(s|ed|ing)?", "response, respond, result", ("apiserver/nodes/proxy/dns_server.py",)),
+    Term(
+        r"(un)?answer(s|ed|ing)?",
+        "response, respond, result",
+        (
+            "apiserver/nodes/proxy/",
+            "tests/apiserver/nodes/proxy/",
+        ),
+    ),
     Term(
         r"programs?",
         "process, client, operator, binary, workload",
@@ -80,7 +87,7 @@ TERMS = (
     Term(r"steerable", "virtual (clock)"),
 )
 EXCEPTIONS = re.compile(
-    r"connections? (is |are |was |were )?refused|refus\w+ (\w+ )?connections?|refused stream|"
+    r"connections? (is |are |was |were )?refused|refus\w+ (\w+ )?connections?|refused stream|definition changed|"
     r"column definitions|hides previous definition|custom resource definitions?"
     r"|(column|configuration|port|hides previous) definitions?"
 )

@@ -36,7 +36,7 @@ POD = {
 
 @asynccontextmanager
 async def running(directory: Path, name: str, *arguments: str | Path) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Runs a program, which writes to DIR/NAME.log."""
+    """Runs a binary, which writes to DIR/NAME.log."""
     with (directory / f"{name}.log").open("wb") as log:
         process = await asyncio.create_subprocess_exec(*arguments, stdin=DEVNULL, stdout=log, stderr=log, cwd=directory)
     try:

@@ -48,15 +48,15 @@ spec: {selector: {app: web}, ports: [{port: 80}]}
 
 
 def find_obstacle() -> str:
-    """Why this machine cannot run the tests; "" if it can."""
+    """Why the host cannot run the tests; "" if it can."""
     if os.getuid() != 0:
         return "they need root"
     if missing := missing_packages("cri"):
         return f"Debian packages are not installed: {' '.join(missing)}"
     if ":memory:" not in Path("/proc/self/cgroup").read_text():
         return "a kubelet in a machine of its own needs control groups v1"
-    programs = [name for name in ("kubeadm", "kubelet", "kube-proxy") if shutil.which(name) is None]
-    return f"{' '.join(programs)}: not installed (python tools/binaries kubeadm kubelet kube-proxy)" if programs else ""
+    binaries = [name for name in ("kubeadm", "kubelet", "kube-proxy") if shutil.which(name) is None]
+    return f"{' '.join(binaries)}: not installed (python tools/binaries kubeadm kubelet kube-proxy)" if binaries else ""
 
 
 class Machine:

@@ -17,4 +17,4 @@ paths          maps the kubelet's standard directories to host paths
 
 from apiserver.nodes.devices.manager import ContainerDevices, DeviceManager
 from apiserver.nodes.devices.paths import DIR_ANNOTATION, DRIVERS, locate
-from apiserver.nodes.devices.plugins import DeviceAllocationError
+from apiserver.nodes.devices.plugins import PluginAllocationError

@@ -28,7 +28,7 @@ _UNSUPPORTED = ("netDevices", "intelRdt")
 
 
 class CdiError(Exception):
-    """A device is not described, or cannot be given to a container. The text is for events."""
+    """A device is not described, or cannot be given to a container. The message is for events."""
 
 
 class Edits(NamedTuple):

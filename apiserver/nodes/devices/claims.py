@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 STATE = "dra_manager_state"
 MAX_STATE_BYTES = 64 * 1024 * 1024
-_Response = TypeVar("_Answer", pb.PreparedClaims, pb.UnpreparedClaims)
+_Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
 class PreparedDevice(NamedTuple):

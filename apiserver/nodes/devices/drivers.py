@@ -36,7 +36,7 @@ _SERVICES = {
     "v1beta1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/",
 }
 """The services that prepare claims, by the names that drivers register. Their messages are the same."""
-_Response = TypeVar("_Answer", pb.PreparedClaims, pb.UnpreparedClaims)
+_Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
 class DraDriver:

@@ -127,7 +127,7 @@ class DeviceManager:
     async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
         """Gives the pod its devices. It is idempotent. `is_running` tells whether its containers have already started.
 
-        Raises DeviceAllocationError if the pod must be rejected, and RuntimeFailure if the call can be retried.
+        Raises PluginAllocationError if the pod must be rejected, and RuntimeFailure if the call can be retried.
         """
         await self.plugins.allocate(pod, is_running=is_running)
         try:

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from apiserver.client import Object, TimerClock
-from apiserver.nodes.devices.sockets import DriverError, DriverSocket, ProtoMessage, serve
+from apiserver.nodes.devices.sockets import DriverError, DriverSocket, PluginRequest, serve
 from apiserver.nodes.runtimes import read_beneath
 from apiserver.objects.meta import check_qualified_name, int_value
 from apiserver.objects.placement import is_native
@@ -44,11 +44,11 @@ CALL_S = 45.0
 MAX_RESOURCES = 1000
 """The maximum number of resources. Further ones are rejected."""
 _SERVICE = f"/{VERSION}.DevicePlugin/"
-_Response = TypeVar("_Answer")
+_Response = TypeVar("_Response")
 
 
-class DeviceAllocationError(Exception):
-    """A pod cannot get its devices and is rejected. The text is for its status."""
+class PluginAllocationError(Exception):
+    """A pod cannot get its devices and is rejected. The message is for its status."""
 
 
 @dataclass(slots=True)
@@ -185,7 +185,7 @@ class DevicePlugins:
     async def allocate(self, pod: Object, *, is_running: bool = False) -> None:
         """Allocates devices to the pod's containers, once. With `is_running`, they already have them.
 
-        Raises DeviceAllocationError.
+        Raises PluginAllocationError.
         """
         uid = pod["metadata"]["uid"]
         if not self._resources or is_running or uid in self._pods:
@@ -209,7 +209,7 @@ class DevicePlugins:
         except BaseException as error:
             self._pods.pop(uid, None)
             if isinstance(error, DriverError):
-                raise DeviceAllocationError(f"Allocate failed due to {error}, which is unexpected") from error
+                raise PluginAllocationError(f"Allocate failed due to {error}, which is unexpected") from error
             raise
         self._write_state()
 
@@ -333,7 +333,7 @@ class DevicePlugins:
 
 
 async def _call(
-    resource: ExtendedResource, method: str, request: ProtoMessage, response_type: type[_Response]
+    resource: ExtendedResource, method: str, request: PluginRequest, response_type: type[_Response]
 ) -> _Response:
     if resource.plugin is None:
         raise DriverError(f"endpoint not found in cache for a registered resource: {resource.name}")

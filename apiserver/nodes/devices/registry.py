@@ -2,7 +2,7 @@
 
     new socket ─► GetInfo ─► a handler for this type of driver ─► NotifyRegistrationStatus ─► until the socket is gone
 
-Source of the rules and texts: Kubernetes pkg/kubelet/pluginmanager.
+Upstream: pkg/kubelet/pluginmanager.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class DriverRegistry:
         self._locate = locate
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Runs until cancelled."""
         tasks: dict[tuple[Path, int, int], asyncio.Task[None]] = {}
         try:
             while True:

@@ -37,11 +37,11 @@ class DriverError(Exception):
     """A driver rejected a call, did not respond, or sent an invalid response. The message is used in events."""
 
 
-class ProtoMessage(Protocol):
+class PluginRequest(Protocol):
     def SerializeToString(self) -> bytes: ...
 
 
-_Response = TypeVar("_Answer")
+_Response = TypeVar("_Response")
 
 
 class DriverSocket:
@@ -66,7 +66,7 @@ class DriverSocket:
         return self._channel is not None and self._channel.is_usable
 
     async def call(
-        self, method: str, request: ProtoMessage, response_type: type[_Response], limit_s: float
+        self, method: str, request: PluginRequest, response_type: type[_Response], limit_s: float
     ) -> _Response:
         """Makes a unary call. `method` is "/SERVICE/METHOD". Raises DriverError."""
         try:
@@ -83,7 +83,7 @@ class DriverSocket:
         except Exception as error:  # protobuf's errors have no common class
             raise DriverError(f"the response to {method} cannot be decoded: {error}") from error
 
-    async def follow(self, method: str, request: ProtoMessage, kind: type[_Response]) -> AsyncIterator[_Response]:
+    async def follow(self, method: str, request: PluginRequest, kind: type[_Response]) -> AsyncIterator[_Response]:
         """The messages of a stream, until the driver ends it. Each replaces the ones before: only the newest waits.
 
         Raises DriverError.

@@ -4,7 +4,7 @@
     ..data         ─► ..2026_01_02_03_04_05.123456     replaced by a rename
     config.yaml    ─► ..data/config.yaml
 
-Source: Kubernetes pkg/volume/util/atomic_writer.go.
+Upstream: pkg/volume/util/atomic_writer.go.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def _write(dated: Path, files: Mapping[str, File], group: int) -> None:
 
 
 def _read(data: Path) -> dict[str, File]:
-    """The present files, by their paths."""
+    """The current files, by their paths."""
     found = {}
     for root, _, names in os.walk(data):
         for name in names:
@@ -66,7 +66,7 @@ def _read(data: Path) -> dict[str, File]:
 
 
 def _link(directory: Path, names: set[str]) -> None:
-    """Creates and removes the links at the top of the directory that lead into `..data`."""
+    """Creates and removes the symlinks at the top of the directory that lead into `..data`."""
     for entry in directory.iterdir():
         if entry.is_symlink() and not entry.name.startswith("..") and entry.name not in names:
             entry.unlink()

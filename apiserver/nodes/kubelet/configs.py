@@ -1,6 +1,6 @@
 """Builds the sandbox and container configurations that the kubelet passes to the runtime. Pure functions.
 
-Source of the rules: Kubernetes pkg/kubelet/kubelet_pods.go, pkg/kubelet/network/dns and pkg/kubelet/kuberuntime.
+Upstream: pkg/kubelet/kubelet_pods.go, pkg/kubelet/network/dns and pkg/kubelet/kuberuntime.
 """
 
 from __future__ import annotations

@@ -2,10 +2,10 @@
 
     httpGet     succeeds with a status from 200 to 399. Redirects are not followed
     tcpSocket   succeeds if the port accepts connections
-    grpc        succeeds if the health service answers SERVING (grpc.health.v1)
+    grpc        succeeds if the health service returns SERVING (grpc.health.v1)
     exec        succeeds with exit code 0
 
-Source of the texts: Kubernetes pkg/probe and pkg/kubelet/prober.
+Upstream: pkg/probe and pkg/kubelet/prober.
 """
 
 from __future__ import annotations

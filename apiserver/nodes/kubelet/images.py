@@ -1,6 +1,6 @@
 """Pulls a container's image according to its pull policy, and records the same events as the kubelet.
 
-Source of the texts: Kubernetes pkg/kubelet/images.
+Upstream: pkg/kubelet/images.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ from apiserver.nodes.kubelet.configs import ClusterDns, find_unsupported
 from apiserver.nodes.kubelet.host_facts import MAX_PODS, read_capacity
 from apiserver.nodes.kubelet.log_files import MAX_FILE_BYTES, rotate
 from apiserver.nodes.kubelet.node_agent import NodeAgent, NodeIdentity
-from apiserver.nodes.kubelet.pod_worker import PodWorker, WorkerContext
+from apiserver.nodes.kubelet.pod_worker import PodWorker, PodWorkerContext
 from apiserver.nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.nodes.kubelet.secure_port import Check, SecurePort
 from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, HostInfo, Sources
@@ -119,7 +119,7 @@ class Kubelet:
         capacity = {**read_capacity(self._root), **self._capacity}
         recorder = EventRecorder(self._client, component="kubelet", clock=self._clock)
         if port is not None and not port.is_local:
-            socket = ""  # the API server runs on another machine
+            socket = ""  # the API server runs on another host
         annotations = {**socket_annotations(socket), DIR_ANNOTATION: str(self._root / DRIVERS)}
         identity = self._identity._replace(
             annotations={**self._identity.annotations, **annotations}, port=port.number if port else 0
@@ -141,7 +141,7 @@ class Kubelet:
         view = RuntimeView(self.runtime, self._clock, self._runtime_changed)
         runtime_name, _ = await self.runtime.version()
         async with Sources(self._client, self._clock) as sources, informers, asyncio.TaskGroup() as group:
-            self._context = WorkerContext(
+            self._context = PodWorkerContext(
                 self._client, self.runtime, self._clock, recorder, sources, services, view, self._root,
                 HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity,
             )  # fmt: skip

@@ -3,7 +3,7 @@
     2026-01-31T09:30:00.123456789Z stdout F a whole line
     2026-01-31T09:30:00.123456789Z stdout P a part of a line, which the next line of this stream continues
 
-Only the newest file of a container is read. Source: Kubernetes pkg/kubelet/kuberuntime/logs and pkg/kubelet/logs.
+Only the newest file of a container is read. Upstream: pkg/kubelet/kuberuntime/logs and pkg/kubelet/logs.
 """
 
 from __future__ import annotations

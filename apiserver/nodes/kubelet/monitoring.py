@@ -1,11 +1,11 @@
 """The kubelet's metrics, health and configuration endpoints, with upstream's paths and metric names.
 
     /metrics             the kubelet and its process
-    /metrics/cadvisor    the machine and its containers, for dashboards
+    /metrics/cadvisor    the host and its containers, for dashboards
     /metrics/resource    the same figures, for metrics-server
     /pods /configz /healthz
 
-All nodes share this machine, so each reports the usage of the whole machine as its own.
+All nodes share the host, so each reports the usage of the whole host as its own.
 Source of the names: Kubernetes pkg/kubelet (server, metrics), cAdvisor.
 """
 

@@ -27,7 +27,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.errors import StatusError
-from apiserver.nodes.devices import DRIVERS, DeviceAllocationError, DeviceManager
+from apiserver.nodes.devices import DRIVERS, DeviceManager, PluginAllocationError
 from apiserver.nodes.kubelet.configs import (
     DEFAULT_TERMINATION_PATH,
     ClusterDns,
@@ -66,7 +66,7 @@ _WITHOUT_CHANGE = ("hook", "probe", "resize")
 """The actions that change no sandbox or container in the runtime."""
 
 
-class WorkerContext(NamedTuple):
+class PodWorkerContext(NamedTuple):
     """The dependencies that all pod workers share."""
 
     client: Client
@@ -95,7 +95,7 @@ class PodWorker:
         on_end: Called after the pod was removed.
     """
 
-    def __init__(self, pod: Object, context: WorkerContext, on_end: Callable[[PodWorker], object]) -> None:
+    def __init__(self, pod: Object, context: PodWorkerContext, on_end: Callable[[PodWorker], object]) -> None:
         metadata = pod["metadata"]
         self.uid: str = metadata["uid"]
         self.machine = PodMachine(pod, context.clock.now_s())
@@ -104,8 +104,8 @@ class PodWorker:
         self._context = context
         self._on_end = on_end
         self._volumes = Volumes(
-            self.directory / "volumes", context.client, context.sources, context.clock, lambda: self._others.start(self._refresh()),
-            context.runtime, context.root / DRIVERS,
+            self.directory / "volumes", context.client, context.sources, context.clock,
+            lambda: self._others.start(self._refresh()),            context.runtime, context.root / DRIVERS,
         )  # fmt: skip
         self.tasks: dict[PodAction, asyncio.Task[None]] = {}
         self._others = Tasks()
@@ -191,7 +191,7 @@ class PodWorker:
         self._status.update(self._build_status())
 
     async def _run(self, action: PodAction) -> None:
-        """Carries out an action, and passes the result to the state machine."""
+        """Runs an action, and passes the result to the state machine."""
         result: ActionFailure | str | None
         try:
             result = await self._carry_out(action)
@@ -276,7 +276,7 @@ class PodWorker:
         """Prepares the pod's devices. Raises RuntimeFailure if that can be retried; other failures reject the pod."""
         try:
             await self._context.devices.prepare(self.machine.pod, is_running=self.machine.sandbox is not None)
-        except DeviceAllocationError as error:
+        except PluginAllocationError as error:
             self.machine.reject(ActionFailure("UnexpectedAdmissionError", str(error)))
 
     async def _release_devices(self) -> None:

@@ -46,7 +46,7 @@ class RuntimeView:
         await asyncio.shield(self._next)
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Runs until cancelled."""
         while True:
             timer = self._clock.routine.call_later(RELIST_S, self._asked.set)
             try:
@@ -60,7 +60,7 @@ class RuntimeView:
                     contents = await self._read()
                     break
                 except RuntimeFailure as error:
-                    log.warning("the container runtime does not answer: %s", error)
+                    log.warning("the container runtime does not respond: %s", error)
                     await self._clock.sleep(RETRY_S)
             self._deliver(contents)
             delivered.set_result(None)

@@ -3,8 +3,8 @@
     client certificate ─► the CA of the API server's clients ─┐
     bearer token ─► TokenReview ──────────────────────────────┴► user ─► SubjectAccessReview: nodes/SUBRESOURCE ─► KubeletServer
 
-Every request is checked again, so that revoking a permission takes effect at once. The kubelet's own certificate is self-signed, as in
-Kubernetes by default. Source of the subresources and texts: Kubernetes pkg/kubelet/server (auth.go, server.go).
+Every request is checked again, so that revoking a permission takes effect at once.
+The kubelet's certificate is self-signed, as in Kubernetes by default. Upstream: pkg/kubelet/server (auth.go, server.go).
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class SecurePort:
     async def _check(self, request: web.BaseRequest) -> None:
         """Raises RejectedError for a request that is not allowed."""
         if is_pod(request.remote or ""):
-            raise RejectedError(403, "Forbidden: pods of this machine use the API server's proxy")
+            raise RejectedError(403, "Forbidden: pods on this host use the API server's proxy")
         path = request.path.strip("/").partition("/")[0]
         verb = "create" if path in STREAMS else VERBS.get(request.method, "")
         try:

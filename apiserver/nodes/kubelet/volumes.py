@@ -91,7 +91,7 @@ class Volumes:
         self._uid = ""
 
     async def mount(self, facts: DownwardApiSource) -> None:
-        """Creates all volumes. Raises RuntimeFailure with the text for the kubelet's event."""
+        """Creates all volumes. Raises RuntimeFailure with the message for the kubelet's event."""
         for volume in facts.pod["spec"].get("volumes") or ():
             try:
                 self.paths[volume["name"]] = await self._make(facts, volume)
@@ -101,7 +101,7 @@ class Volumes:
     async def find(self, name: str, sub_path: str) -> tuple[str, str]:
         """The host_path and the sub_path of a Mount. If there is nothing at the sub_path, a directory is created.
 
-        Links are resolved now, so that a sub_path of a ConfigMap is not updated. Raises RuntimeFailure.
+        Symlinks are resolved now, so that a sub_path of a ConfigMap is not updated. Raises RuntimeFailure.
         """
         path = str(self.paths[name])
         if name in self.images:
@@ -209,7 +209,7 @@ def _share(files: Files, *, with_all: bool) -> Files:
 
 
 def _memory_size(facts: DownwardApiSource, source: Object) -> int:
-    """The most bytes that a volume in memory may contain. Source: Kubernetes pkg/volume/emptydir."""
+    """The most bytes that a tmpfs volume may contain. Upstream: pkg/volume/emptydir."""
     containers = facts.pod["spec"]["containers"]
     limits = [((each.get("resources") or {}).get("limits") or {}).get("memory") for each in containers]
     sizes = [facts.allocatable.get("memory"), source.get("sizeLimit")]

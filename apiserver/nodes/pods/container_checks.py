@@ -1,6 +1,6 @@
 """Checks of a container's image name and runAsNonRoot before it starts. Pure functions.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/kuberuntime/security_context.go and pkg/kubelet/images.
+Upstream: pkg/kubelet/kuberuntime/security_context.go and pkg/kubelet/images.
 """
 
 from __future__ import annotations

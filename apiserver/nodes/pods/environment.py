@@ -3,7 +3,7 @@
 Variables come from Services, then envFrom, then env; later ones replace earlier ones. `$(NAME)` in a value, the command or the
 arguments is replaced by the value of an earlier variable; `$$(NAME)` becomes the text "$(NAME)".
 
-Source of the rules and texts: Kubernetes pkg/kubelet/kubelet_pods.go and pkg/kubelet/envvars.
+Upstream: pkg/kubelet/kubelet_pods.go and pkg/kubelet/envvars.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The downward API: the values of fieldRef and resourceFieldRef. Pure functions.
 
-Source: Kubernetes pkg/fieldpath and pkg/api/v1/resource.
+Upstream: pkg/fieldpath and pkg/api/v1/resource.
 """
 
 from __future__ import annotations

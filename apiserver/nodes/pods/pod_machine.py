@@ -9,10 +9,10 @@ The order of events:
     volumes ─► sandbox ─► init containers, one after the other; sidecars among them keep running ─► the other containers
             ─► end: preStop hooks and TERM to the containers; then to sidecars, the last one first ─► the sandbox stops
 
-Decisions depend on the present state of the runtime, and not on earlier actions, so that a restarted kubelet can continue with
+Decisions depend on the current state of the runtime, and not on earlier actions, so that a restarted kubelet can continue with
 its pods. For every action that `advance` returns, the caller must call `finish`, after `on_runtime_change` shows its effect.
 
-Source of the rules and texts: Kubernetes 1.36, pkg/kubelet/kuberuntime.
+Source of the rules and messages: Kubernetes 1.36, pkg/kubelet/kuberuntime.
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ class PodMachine:
     # ------------------------------------------------------------------------------------------------ outputs
 
     def advance(self, now_s: float) -> list[PodAction]:
-        """Returns the actions to carry out now. Sets `due_s`."""
+        """Returns the actions to run now. Sets `due_s`."""
         self._agenda.begin(now_s)
         actions: list[PodAction] = []
         self._check_end()
@@ -402,7 +402,7 @@ class PodMachine:
                     self.lives[name] = ContainerLife(container, own_role, policy, known.get(name))
 
     def _once(self, action: PodAction) -> Iterator[PodAction]:
-        """Yields an action for the whole pod, unless it is being carried out, or has just failed."""
+        """Yields an action for the whole pod, unless it is being run, or has just failed."""
         if action.verb not in self._busy and self._agenda.is_time(self._not_before_s.get(action.verb, 0.0)):
             self._busy.add(action.verb)
             yield action

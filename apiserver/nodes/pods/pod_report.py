@@ -1,6 +1,6 @@
 """Builds the status of a pod from its state machine. Pure.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/kubelet_pods.go.
+Upstream: pkg/kubelet/kubelet_pods.go.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Lifecycle hooks, probes, resizes and graceful termination of running containers. No I/O.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/kuberuntime.
+Upstream: pkg/kubelet/kuberuntime.
 """
 
 from __future__ import annotations

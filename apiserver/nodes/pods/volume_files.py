@@ -84,7 +84,7 @@ IssueToken = Callable[[Object], Awaitable[str]]
 
 
 class VolumeError(Exception):
-    """The volume cannot be created. The text is for the kubelet's event."""
+    """The volume cannot be created. The message is for the kubelet's event."""
 
 
 async def find_claimed(pod: Object, volume: Object, find: Find) -> Object:
@@ -102,7 +102,7 @@ async def find_claimed(pod: Object, volume: Object, find: Find) -> Object:
 
 
 def mount_failure(volume: Object, error: Exception) -> RuntimeFailure:
-    """The failure of a pod's mount action because of one volume, with the text for the kubelet's event."""
+    """The failure of a pod's mount action because of one volume, with the message for the kubelet's event."""
     why = os_error_text(error) if isinstance(error, OSError) else str(error)
     return RuntimeFailure("FailedMount", f'MountVolume.SetUp failed for volume "{volume["name"]}" : {why}')
 

@@ -42,7 +42,7 @@ IDLE_S = 10.0
 
 
 def find_resolvers() -> list[tuple[str, int]]:
-    """The resolvers of this machine. The file is read each time, because laptops change their networks."""
+    """The resolvers of the host. The file is read each time, because laptops change their networks."""
     return [(address, PORT) for address in read_resolver().servers]
 
 

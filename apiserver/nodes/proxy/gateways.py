@@ -16,7 +16,7 @@ API_SERVER = "default/kubernetes"
 
 
 class Gateways:
-    """Opens a port of the node for each endpoint outside the pods' network. TCP only."""
+    """Opens a port of the node for each endpoint outside the pod network. TCP only."""
 
     def __init__(self, node: NodeNamespace) -> None:
         self._node = node

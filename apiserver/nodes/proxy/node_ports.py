@@ -19,7 +19,7 @@ RETRY_S = 30.0
 
 
 class _Forwarding(NamedTuple):
-    """Connects a port of this machine with a port of a Service."""
+    """Connects a port of the host with a port of a Service."""
 
     node_port: int
     address: str
@@ -30,7 +30,7 @@ class _Forwarding(NamedTuple):
 class NodePortForwarder:
     """Opens the TCP and UDP node ports of Services on 127.0.0.1.
 
-    If a port cannot be opened, for example because another cluster on this machine uses it, an Event of the Service says why.
+    If a port cannot be opened, for example because another cluster on the host uses it, an Event of the Service says why.
     """
 
     def __init__(self, node: NodeNamespace, services: Informer, recorder: EventRecorder, clock: TimerClock) -> None:
@@ -41,7 +41,7 @@ class NodePortForwarder:
         self._open: dict[str, dict[_Forwarding, asyncio.Server | asyncio.BaseTransport]] = {}
 
     async def run(self) -> None:
-        """Works until cancelled. The caller runs the informer."""
+        """Runs until cancelled. The caller runs the informer."""
         self._services.add_handler(on_change=self._changed, on_delete=self._changed)
         try:
             await self._queue.run(1, self._reconcile, lambda key, error: log.warning("ports of %s: %s", key, error))

@@ -1,7 +1,7 @@
 """Finds the endpoints of each port of a Service. Pure functions.
 
-Traffic policies and topology hints have no effect, because all pods are on one machine.
-Source of the rules: Kubernetes pkg/proxy (serviceport.go, endpointslicecache.go, topology.go).
+Traffic policies and topology hints have no effect, because all pods are on one host.
+Upstream: pkg/proxy (serviceport.go, endpointslicecache.go, topology.go).
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ class ServiceNetwork(NamedTuple):
 class ServiceProxy:
     """The proxy for all nodes that share a network. It works while `run` runs.
 
-    The kernel forwards connections to pods. This process forwards those to endpoints that only this machine can reach, such as
+    The kernel forwards connections to pods. This process forwards those to endpoints that only the host can reach, such as
     the API server. on_written: called with the new rules after each change.
     """
 
@@ -70,7 +70,7 @@ class ServiceProxy:
         self._problem = ""
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Runs until cancelled."""
         recorder = EventRecorder(self._client, component="kube-proxy", clock=self._clock)
         node_ports = NodePortForwarder(self._node, self._services, recorder, self._clock)
         self._services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)

@@ -1,6 +1,6 @@
 """Kubelet admission: checks that a pod or a resize fits. Pods that set spec.nodeName bypass the scheduler.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/lifecycle/predicate.go and pkg/kubelet/allocation.
+Upstream: pkg/kubelet/lifecycle/predicate.go and pkg/kubelet/allocation.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks that a pod may use its ResourceClaims.
 
-Source of the rules and texts: Kubernetes pkg/kubelet/cm/dra/manager.go.
+Upstream: pkg/kubelet/cm/dra/manager.go.
 """
 
 from __future__ import annotations

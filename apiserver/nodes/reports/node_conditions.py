@@ -1,6 +1,6 @@
 """The conditions of a Node, and other fields that are the same for all nodes. Pure functions.
 
-Source of the texts: Kubernetes pkg/kubelet/nodestatus/setters.go.
+Upstream: pkg/kubelet/nodestatus/setters.go.
 """
 
 from __future__ import annotations

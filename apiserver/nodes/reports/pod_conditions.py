@@ -1,6 +1,6 @@
 """The conditions in the status of a pod. Pure functions.
 
-Source of the texts: Kubernetes pkg/kubelet/status/generate.go.
+Upstream: pkg/kubelet/status/generate.go.
 """
 
 from __future__ import annotations

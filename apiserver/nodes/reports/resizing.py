@@ -3,7 +3,7 @@
     spec changed ─► ResizeStarted ─► PodResizeInProgress ─► ResizeCompleted
               └───► PodResizePending: Infeasible, or Deferred until it fits
 
-Source of the rules and texts: Kubernetes pkg/kubelet/allocation and pkg/kubelet/status.
+Upstream: pkg/kubelet/allocation and pkg/kubelet/status.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Container restarts: the pod condition during a restart of all containers, and CrashLoopBackOff delays.
 
-Source: Kubernetes pkg/kubelet/status/generate.go.
+Upstream: pkg/kubelet/status/generate.go.
 """
 
 from __future__ import annotations

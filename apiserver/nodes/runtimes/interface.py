@@ -60,7 +60,7 @@ class SandboxConfig(NamedTuple):
     """The configuration of a pod sandbox.
 
     Attributes:
-        log_directory: An absolute path, which the runtime creates.
+        log_dir: An absolute path, which the runtime creates.
         attempt: Counts the sandboxes of the pod.
         host_network: The pod has the node's addresses and hostname.
         host_pid: The pod shares the node's PID namespace.
@@ -389,7 +389,7 @@ class Runtime(Protocol):
         """Connects to a TCP port of the pod from the node, as probes do. Raises OSError.
 
         host: an address other than the pod's. from_inside: connects from the pod itself, as port-forward does, so that it also
-        reaches programs that only listen on 127.0.0.1.
+        reaches processes that only listen on 127.0.0.1.
         """
 
     async def stats(self) -> dict[str, ResourceUsage]:

@@ -21,9 +21,9 @@ BINARIES: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "uidmap": ("newuidmap", "newgidmap"),
     },
 }
-"""The needed programs of each package, by runtime."""
+"""The needed binaries of each package, by runtime."""
 SYSTEM_DIRS = "/usr/sbin:/sbin"
-"""Directories with programs that ordinary users often lack in their PATH."""
+"""Directories with binaries that unprivileged users often lack in their PATH."""
 PLUGIN_DIRS = ("/usr/lib/cni", "/opt/cni/bin")
 """Where the CNI plugins are, which connect pods to a network: on Debian, and elsewhere."""
 _PLUGINS = ("bridge", "host-local", "loopback")
@@ -31,14 +31,14 @@ _PT_INTERP = 3
 
 
 def search_path() -> str:
-    """The directories in which programs for the nodes are searched, as a value of PATH."""
+    """The directories in which binaries for the nodes are searched, as a value of PATH."""
     return f"{os.environ.get('PATH', os.defpath)}:{SYSTEM_DIRS}"
 
 
 def missing_packages(runtime: str, path: str = "", plugin_dirs: Sequence[str] = PLUGIN_DIRS) -> list[str]:
     """The Debian packages that a runtime needs, and that are not installed. runtime: "process" or "cri".
 
-    path: where programs are searched; "": `search_path`.
+    path: where binaries are searched; "": `search_path`.
     """
     path = path or search_path()
     missing = [
@@ -53,7 +53,7 @@ def missing_packages(runtime: str, path: str = "", plugin_dirs: Sequence[str] = 
 
 
 def can_protect_files() -> bool:
-    """Whether this machine can keep pods of the runtime "process" from changing its files: by Landlock or by namespaces."""
+    """Whether the host can keep pods of the runtime "process" from changing its files: by Landlock or by namespaces."""
     if kernel.can_restrict_writing():
         return True
     try:
@@ -80,7 +80,7 @@ def find_busybox(path: str = "") -> Path | None:
 
 
 def is_static(file: Path) -> bool:
-    """Whether a file is a program that the kernel can start without a dynamic linker. Source of the layout: elf(5)."""
+    """Whether a file is a binary that the kernel can start without a dynamic linker. Source of the layout: elf(5)."""
     with file.open("rb") as binary:
         head = binary.read(64)
         if len(head) < 64 or head[:4] != b"\x7fELF":

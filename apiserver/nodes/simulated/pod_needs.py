@@ -99,7 +99,7 @@ class PodNeeds:
     async def _prepare_devices(self, pod: Object, node: SimulatedNode) -> Mapping[str, Objects]:
         """Does what the kubelet and the drivers do. A driver exists if it has published a ResourceSlice, or a test has.
 
-        Source of the rules: Kubernetes pkg/kubelet/cm/dra/manager.go.
+        Upstream: pkg/kubelet/cm/dra/manager.go.
         """
         devices = {}
         try:

@@ -62,7 +62,7 @@ class PodSizes:
             self._waiting[pod["metadata"]["uid"]] = ResizeRejection(DEFERRED, "", "")
 
     def remove(self, pod: Object) -> None:
-        """Called when the pod has ended or is gone."""
+        """Called when the pod has terminated or is gone."""
         self._granted.pop(pod["metadata"]["uid"], None)
         self._waiting.pop(pod["metadata"]["uid"], None)
         self.retry(pod["spec"]["nodeName"])

@@ -2,8 +2,8 @@
 
     client ══ WebSocket or SPDY ══ API server, which passes on bytes ══ kubelet, with this package ══ a process or port of the pod
 
-One connection carries several streams. When the client hangs up, the pod still gets what has arrived (streams.py). The protocol
-depends on the client:
+One connection carries several streams. When the client disconnects, the pod still gets what has arrived (streams.py).
+The protocol depends on the client:
 
     kubectl, exec and attach        WebSocket, one byte for the stream before each message      channels.py
     kubectl, port-forward           SPDY in the messages of a WebSocket                         spdy.py, spdy_streams.py

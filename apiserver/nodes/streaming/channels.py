@@ -43,11 +43,11 @@ class ChannelSession:
 
     async def greet(self, number: int) -> None:
         """Sends an empty message, which tells the client that it is connected."""
-        with suppress(OSError):  # it has hung up already
+        with suppress(OSError):  # it has disconnected already
             await self._socket.write(self._encode(number, b""), is_text=self._is_text)
 
     async def run(self) -> None:
-        """Reads from the client until it hangs up."""
+        """Reads from the client until it disconnects."""
         while (message := await self._socket.read()) is not None:
             if len(message) == 2 and message[0] == CLOSE and self._can_close:
                 await self._receive(message[1], b"", is_last=True)

@@ -45,13 +45,13 @@ Status = dict[str, Any]
 async def serve_command(request: web.BaseRequest, start: Start) -> web.StreamResponse:
     """Runs a command for the client, and sends it the exit code. start: called when the client is connected.
 
-    If the client hangs up, the command gets the input that has arrived, and runs on. Its output is dropped.
+    If the client disconnects, the command gets the input that has arrived, and runs on. Its output is dropped.
     """
     return await _serve(request, start, is_command=True)
 
 
 async def serve_attached(request: web.BaseRequest, start: Start) -> web.StreamResponse:
-    """Connects the client with a process that runs already. If the client hangs up, the process gets its input."""
+    """Connects the client with a process that runs already. If the client disconnects, the process gets its input."""
     return await _serve(request, start, is_command=False)
 
 
@@ -122,7 +122,7 @@ async def _connect(
 async def _copy(streams: Mapping[str, Stream], process: Attached, *, ends_with_client: bool) -> int:
     """Copies the streams until the process has ended, and returns its exit code.
 
-    ends_with_client: also ends when the client has hung up and the process has got its input; then returns 0.
+    ends_with_client: also ends when the client has disconnected and the process has got its input; then returns 0.
     """
     inputs = [("stdin", _write_input), ("resize", _resize)]
     feeding = asyncio.gather(*(feed(streams[name], process) for name, feed in inputs if name in streams))
@@ -168,7 +168,7 @@ async def _read_outputs(streams: Mapping[str, Stream], process: Attached) -> int
 
 
 async def _read_output(output: asyncio.StreamReader, stream: Stream | None) -> None:
-    """Sends output to the client. Drops it if `stream` is None, and after the client has hung up."""
+    """Sends output to the client. Drops it if `stream` is None, and after the client has disconnected."""
     while data := await output.read(READ_BYTES):
         if stream is None or stream.hung_up.is_set():
             await asyncio.sleep(DROP_S)

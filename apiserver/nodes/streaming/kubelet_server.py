@@ -7,7 +7,7 @@
     GET /stats/summary                             CPU and memory that the containers use, as JSON
     GET …                                          further endpoints of some kubelets
 
-Source of the paths and texts: Kubernetes pkg/kubelet/server.
+Source of the paths and messages: Kubernetes pkg/kubelet/server.
 """
 
 from __future__ import annotations

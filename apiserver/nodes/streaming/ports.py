@@ -34,7 +34,7 @@ Connect = Callable[[int], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWr
 
 
 async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamResponse:
-    """Forwards ports until the client hangs up."""
+    """Forwards ports until the client disconnects."""
     match request.headers.get("Upgrade", "").lower():
         case "websocket":
             if (protocol := choose_protocol(request, SOCKET_PROTOCOLS)) is None:
@@ -131,7 +131,7 @@ async def _send(data: Stream, writer: asyncio.StreamWriter) -> None:
             writer.write(piece)
             await writer.drain()
         if data.hung_up.is_set():
-            writer.close()  # nobody reads the answer; the pod gets what was written before
+            writer.close()  # nobody reads the response; the pod gets what was written before
         else:
             writer.write_eof()
     except OSError:

@@ -28,11 +28,11 @@ class SpdySession:
         return self._streams.values()
 
     async def accept(self) -> Stream | None:
-        """The next stream that the client has opened; None when it has hung up."""
+        """The next stream that the client has opened; None when it has disconnected."""
         return await self._opened.get()
 
     async def run(self) -> None:
-        """Reads from the client until it hangs up. Raises SpdyError for what is not SPDY, and for too many streams."""
+        """Reads from the client until it disconnects. Raises SpdyError for what is not SPDY, and for too many streams."""
         try:
             while data := await self._link.read():
                 for event in self._connection.receive(data):

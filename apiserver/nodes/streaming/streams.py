@@ -54,7 +54,7 @@ class Stream:
             yield data
 
     async def write(self, data: bytes) -> None:
-        """Sends it to the client, or drops it if the client has hung up."""
+        """Sends it to the client, or drops it if the client has disconnected."""
         if data:
             await self._try_send(data, False)
 
@@ -105,11 +105,11 @@ class StreamSession(Protocol):
     def streams(self) -> Collection[Stream]: ...
 
     async def run(self) -> None:
-        """Reads from the client until it hangs up."""
+        """Reads from the client until it disconnects."""
 
 
 async def work_for(session: StreamSession, work: Coroutine[Any, Any, None]) -> None:
-    """Returns when the work is done. It is cancelled if the client sends something invalid, but not if the client hangs up.
+    """Returns when the work is done. It is cancelled if the client sends something invalid, but not if the client disconnects.
 
     Then the work gets what has arrived, and the end of each stream. What it writes is dropped.
     """
@@ -133,6 +133,6 @@ async def _read(session: StreamSession) -> None:
     try:
         await session.run()
     except OSError:
-        pass  # the client has hung up
+        pass  # the client has disconnected
     session.hung_up.set()
     await asyncio.gather(*(stream.receive(b"", is_last=True) for stream in session.streams))

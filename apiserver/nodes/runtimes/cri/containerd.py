@@ -50,7 +50,7 @@ mount -t tmpfs tmpfs /var/lib/cni
 """
 """runc and the network plugins have fixed directories for their state. The node gets its own ones, which end with it.
 
-An overlay over /var/lib would be shorter, but the kernel rejects it to ordinary users if something is mounted there, as
+An overlay over /var/lib would be shorter, but the kernel rejects it to unprivileged users if something is mounted there, as
 Docker and buildah do.
 """
 
@@ -143,7 +143,7 @@ class Containerd:
                     if running.ended.done():
                         raise RuntimeFailure("", f"containerd has ended: {self._last_line()}")
         except TimeoutError:
-            raise RuntimeFailure("", f"containerd does not answer after {START_S:g} s: {self._last_line()}") from None
+            raise RuntimeFailure("", f"containerd does not respond after {START_S:g} s: {self._last_line()}") from None
         await self._load_pause(busybox)
         self._keeping = asyncio.create_task(self._keep_running(running, proxy))
 

@@ -33,7 +33,7 @@ _PROFILES = {"RuntimeDefault": 0, "Unconfined": 1, "Localhost": 2}
 _PROPAGATIONS = {"None": 0, "HostToContainer": 1, "Bidirectional": 2}
 _STATES = ("created", "running", "exited", "exited")
 _CPU_PERIOD_US, _MIN_CPU_QUOTA_US = 100_000, 1000
-"""Per period, a container may use the CPU for its quota. The kernel rejects a smaller one. Source: Kubernetes pkg/kubelet/cm."""
+"""Per period, a container may use the CPU for its quota. The kernel rejects a smaller one. Upstream: pkg/kubelet/cm."""
 
 
 def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
@@ -184,7 +184,7 @@ def _profile(profile: SecurityProfile) -> pb.SecurityProfile:
 def read_container(found: pb.CriContainer, status: pb.CriContainerStatus) -> Container:
     """Drops the reasons "Completed" and "Error", which add nothing to the exit code.
 
-    containerd records the start of a program a little late, for a short one even after its end.
+    containerd records the start of a process a little late, for a short one even after its end.
     """
     finished_ns = status.finished_at and max(status.started_at, status.finished_at)
     return Container(

@@ -43,7 +43,7 @@ DELAYS_AFTER_EVENT_S = (0.02, 0.1, 0.5, 2.0)
 """The delays of the polls after an event. containerd sends an event shortly before its lists show the change."""
 
 _EVENTS = 'topic~="/tasks/(start|exit|oom)"'
-_Response = TypeVar("_Answer")
+_Response = TypeVar("_Response")
 _MISSING = "not found"
 
 
@@ -149,7 +149,7 @@ class CriRuntime:
         try:
             response = await self._call("Status", pb.CriId(), pb.CriStatusResponse)
         except RuntimeFailure as failure:
-            return [f"The container runtime does not answer: {failure.message}"]
+            return [f"The container runtime does not respond: {failure.message}"]
         return [f"{each.type} is false: {each.message}" for each in response.status.conditions if not each.status]
 
     # Changes ----------------------------------------------------------------------------------------------------------
@@ -240,7 +240,7 @@ class CriRuntime:
         return self._addresses[sandbox_id]
 
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
-        """Mounts nothing for a runtime of this machine: the directory stays on the disk."""
+        """Mounts nothing for a runtime of the host: the directory stays on the disk."""
         try:
             if self._network is None:
                 return make_dir(directory, sub_path)

@@ -166,11 +166,11 @@ class CommandStreams:
 
     async def write(self, data: bytes) -> None:
         if not self._stdin:
-            raise BrokenPipeError("the program has no input")
+            raise BrokenPipeError("the process has no input")
         await self._session.send(self._stdin, data)
 
     def close_stdin(self) -> None:
-        """After `attach`, the runtime decides whether the program's input ends, too."""
+        """After `attach`, the runtime decides whether the process's input ends, too."""
         if self._is_terminal and self._exit_code is None:
             self._session.send_now(self._stdin, b"\x04")  # what a user types to end the input (Ctrl-D)
         elif self._stdin:
@@ -234,7 +234,7 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
         try:
             await asyncio.gather(send(), receive())
         except OSError:
-            pass  # one side has hung up
+            pass  # one side has disconnected
         finally:
             writer.close()
             session.close()

@@ -88,7 +88,7 @@ class BareNode:
     async def add_pod(
         self, pod: str, hostname: str, *, host_network: bool = False, settings: Mapping[str, str] = {}
     ) -> str:
-        """Returns the pod's address. The hostname is the machine's; settings are ignored."""
+        """Returns the pod's address. The hostname is the host's; settings are ignored."""
         free = (address for address in self._next_addresses if address not in self._addresses.values())
         self._addresses[pod] = self.address if host_network else next(free)
         return self._addresses[pod]
@@ -147,7 +147,7 @@ class BareNode:
         return await finish_start(RunningProcess(supervisor.pid, ended), trouble)
 
     def _make_dir(self, spec: ProcessSpec, address: str) -> _Environment:
-        """Makes a directory for a container, with links to its volumes. Raises OSError if it cannot show them."""
+        """Makes a directory for a container, with symlinks to its volumes. Raises OSError if it cannot show them."""
         root = tempfile.mkdtemp(dir=self._directory.name)
         places, writable = {"/": root}, [root, *filter(os.path.exists, _DEVICES)]
         readable: list[str] = []
@@ -164,7 +164,7 @@ class BareNode:
         return _Environment(variables, Allowed(kept, read, [*private_paths(), "/dev/pts"]))
 
     async def _wait(self, supervisor: asyncio.subprocess.Process) -> int:
-        """Returns the exit code of a program. The last one of a container deletes its directory."""
+        """Returns the exit code of a workload. The last one of a container deletes its directory."""
         code = await supervisor.wait()
         del self._supervisors[supervisor.pid]
         environment = self._environments.pop(supervisor.pid)
@@ -187,7 +187,7 @@ class BareNode:
 
 
 def _link(volume: Volume, places: dict[str, str]) -> None:
-    """Makes the link to a volume. It may be in another volume, whose directories programs can change. places: paths by target."""
+    """Creates the symlink to a volume, maybe in another one that workloads can change. `places` has paths by target."""
     outer = max((target for target in places if (volume.target + "/").startswith(target.rstrip("/") + "/")), key=len)
     directory, name = os.path.split(os.path.relpath(volume.target, outer))
     source = os.path.join(volume.source, volume.sub_path) if volume.sub_path else volume.source

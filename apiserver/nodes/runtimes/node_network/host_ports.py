@@ -17,9 +17,9 @@ from apiserver.protocols.forwarding import forward, open_port
 class HostPorts:
     """The TCP and UDP host ports of a pod. address: the one of its node.
 
-    A port is open on 127.0.0.1 of this machine, unless the pod names another address. It is also open in the node's own network,
+    A port is open on 127.0.0.1 of the host, unless the pod names another address. It is also open in the node's own network,
     where other pods reach it at the node's address. If pods of several nodes have the same port, it leads to the first of them on
-    this machine.
+    the host.
 
     Ports are opened before the pod starts, because it must not start if one of them is in use: RuntimeFailure is then raised.
     """

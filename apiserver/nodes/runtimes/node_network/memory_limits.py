@@ -70,7 +70,7 @@ class MemoryLimits:
         usage = await self._node.read_usage(*limits)
         pods: dict[str, list[int]] = {}
         for process, (own_bytes, pod, _) in limits.items():
-            if process not in usage:  # it has ended, and `remove` was not called
+            if process not in usage:  # it has exited, and `remove` was not called
                 self._limits.pop(process, None)
             elif usage[process][1] > own_bytes and await self._node.read_own_memory(process) > own_bytes:
                 await self._kill(process)

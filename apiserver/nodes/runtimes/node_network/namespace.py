@@ -1,9 +1,9 @@
 """A node in Linux namespaces, whose sockets, pod networks and processes this unprivileged process controls.
 
-    this process (asyncio, no special rights)          the node: user, network, mount and process namespace
+    this process (asyncio, no special rights)          the node: user, network, mount and PID namespace
       kubelet, proxy, DNS, probes  ◀── sockets ──────    keeper, PID 1 (runtimes/sandbox)
                                    ─── requests ────▶      ├ bridge pods0 10.244.0.1
-                                                           └ pods: eth0 10.244.0.2 …, programs
+                                                           └ pods: eth0 10.244.0.2 …, processes
 
 A socket stays in the network namespace in which it was created, whichever process uses it. So servers and clients for the pods
 are plain asyncio code in this process. When this process ends, even by SIGKILL, so does everything in the node.
@@ -85,10 +85,10 @@ class NodeNamespace:
         python: str = sys.executable,
         pod_range: IPv4Network = POD_RANGE,
     ) -> None:
-        self.limits = ""  # a message for users about what does not work on this machine
+        self.limits = ""  # a message for users about what does not work on the host
         self.servers: list[asyncio.Server] = []  # closed with the node
-        self.host_ports: set[tuple[str, int, str]] = set()  # open on this machine: (address, port, protocol)
-        self.api_ports: frozenset[int] | None = None  # of the API server, if it is on this machine; None: not known yet
+        self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)
+        self.api_ports: frozenset[int] | None = None  # of the API server, if it is on the host; None: not known yet
         self.pod_range = pod_range
         self.address = str(self.pod_range[1])
         self._runs_images = runs_images
@@ -136,7 +136,7 @@ class NodeNamespace:
         user, python = self._user, [self._python, "-I", "-S", "-c"]
         command = [*_NEW_NAMESPACES, *(_OWN_MOUNTS if self._runs_images else [])]
         if user == os.getuid() == 0 and _is_admin():
-            if not self._runs_images:  # those have control groups, which need root outside
+            if not self._runs_images:  # those have cgroups, which need root outside
                 command = [*python, _IN_USER_NAMESPACE, *command]
         else:
             command += ["--map-root-user", *(["--map-auto"] if self._runs_images else [])]
@@ -194,7 +194,7 @@ class NodeNamespace:
         return made
 
     async def add_route(self, network: str) -> None:
-        """Lets the node's own programs send to these addresses, such as "10.96.0.0/16". The node's rules forward the packets."""
+        """Lets the node's own processes send to these addresses, such as "10.96.0.0/16". The node's rules forward the packets."""
         range = IPv4Network(network)
         await self._request("add_route", str(range.network_address), range.prefixlen)
 
@@ -242,7 +242,7 @@ class NodeNamespace:
         return address or self._returned_addresses.popleft()
 
     async def remove_pod(self, pod: str) -> None:
-        """Frees the pod's address. Call it when the pod's programs have ended."""
+        """Frees the pod's address. Call it when the pod's processes have exited."""
         await self._request("remove_pod", pod)
         if pod in self._addresses:
             self._returned_addresses.append(self._addresses.pop(pod))
@@ -252,7 +252,7 @@ class NodeNamespace:
         return str(await self._request("mount_memory", directory, options, sub_path))
 
     async def resolve(self, volume: str, path: str) -> str:
-        """Resolves the links in a path below a volume, as nodes that run images see it. Raises OSError if it leads out of it."""
+        """Resolves a path under a volume, as nodes that run images see it. Raises OSError if it escapes the volume."""
         return str(await self._request("resolve", volume, path))
 
     async def bind(self, volume: str, sub_path: str, target: str) -> None:
@@ -265,7 +265,7 @@ class NodeNamespace:
             with contextlib.suppress(OSError, subprocess.CalledProcessError):
                 await self.run("rm", "-rf", "--", path)
 
-    # Programs ---------------------------------------------------------------------------------------------------------
+    # Processes --------------------------------------------------------------------------------------------------------
 
     async def start_process(
         self, spec: ProcessSpec, streams: StdioFds, *, pod: str = "", within: int = 0, beside: int = 0
@@ -314,7 +314,7 @@ class NodeNamespace:
         return printed
 
     async def send_signal(self, process: int, number: int) -> None:
-        """Does nothing if the program has ended."""
+        """Does nothing if the process has exited."""
         with contextlib.suppress(ProcessLookupError):
             await self._request("signal", process, number)
 
@@ -366,7 +366,7 @@ class NodeNamespace:
             waiting.set_result(result)
 
     def _ending(self, process: int) -> asyncio.Future[int]:
-        """The future for a program's exit code. Called twice for each program: when it was started, and when it has ended."""
+        """The future for a process's exit code. Called twice for each process: when it was started, and when it has exited."""
         ending = self._endings.pop(process, None)
         if ending is None:
             ending = self._endings[process] = asyncio.get_running_loop().create_future()

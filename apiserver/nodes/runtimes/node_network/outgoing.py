@@ -1,7 +1,7 @@
 """Rootless TCP egress from pods and node processes to the host's networks, such as the internet.
 
-The node's network is not connected with the machine's, because this would need root. So the node's kernel redirects every
-connection to an outside address to one listener, and this process makes the same connection from the machine.
+The node's network is not connected with the host's, because this would need root. So the node's kernel redirects every
+connection to an outside address to one listener, and this process makes the same connection from the host.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ table ip outgoing {{
 async def connect_outside(
     node: NodeNamespace, host: str, port: int
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connects from this machine on behalf of a program in the node. The API server can see that. Raises OSError."""
+    """Connects from the host on behalf of a process in the node. The API server can see that. Raises OSError."""
     if node.api_ports is None or port in node.api_ports:
         return await connect_for_pod(host, port)
     return await asyncio.open_connection(host, port)
@@ -47,7 +47,7 @@ async def connect_outside(
 async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) -> None:
     """Works until the node is closed. Raises FileNotFoundError if `nft` is not installed.
 
-    connect: connects from this machine to an address and port; default: `connect_outside`.
+    connect: connects from the host to an address and port; default: `connect_outside`.
     """
     connect = connect or partial(connect_outside, node)
 
@@ -71,10 +71,10 @@ async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) 
 
 
 async def open_http_proxy(node: NodeNamespace, connect: Connect | None = None, *, beyond: str | None = None) -> str:
-    """Opens an HTTP proxy in the node, for programs of the node itself that need the internet. Returns its URL.
+    """Opens an HTTP proxy in the node, for processes of the node itself that need the internet. Returns its URL.
 
-    Pods cannot use it, because it reaches all ports of this machine.
-    This process resolves the names of servers. beyond: URL of the proxy that this machine must use; None: as in the environment.
+    Pods cannot use it, because it reaches all ports of the host.
+    This process resolves the names of servers. beyond: URL of the proxy that the host must use; None: as in the environment.
     """
     connect = connect or partial(connect_outside, node)
     further = urlsplit(beyond if beyond is not None else getproxies().get("https", ""))

@@ -41,7 +41,7 @@ from kvcluster.process.tasks import Tasks
 from kvcluster.timing.clock import Clock, SystemClock
 
 _HOLDER = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
-"""Process 1 of pods whose containers share their processes. It ignores SIGCHLD, so that ended children leave no zombies."""
+"""PID 1 of pods whose containers share their processes. It ignores SIGCHLD, so that ended children leave no zombies."""
 LAST_OUTPUT_S = 2.0
 """How long to wait for output after the end of a container that shares its processes with others."""
 
@@ -60,7 +60,7 @@ class _Pod:
 class _Run:
     """A container. start, running, ends, log: set when it was started. exited: set when `container` contains its exit code.
 
-    held: open volumes, see `_hold_volumes`. commands: the process ids of commands that `exec` has started in it.
+    held: open volumes, see `_hold_volumes`. commands: the PIDs of commands that `exec` has started in it.
     """
 
     config: ContainerConfig
@@ -294,7 +294,7 @@ class ProcessRuntime:
             await self._node.send_signal(run.running.process, signal.SIGTERM)
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(run.exited.wait(), grace_s)
-        if not run.exited.is_set():  # the kernel kills the whole process namespace with its first process
+        if not run.exited.is_set():  # the kernel kills the whole PID namespace with its first process
             await self._node.send_signal(run.running.process, signal.SIGKILL)
             await run.exited.wait()
 
@@ -347,7 +347,7 @@ class ProcessRuntime:
         ends = Ends(terminal=tty, stdin=stdin)
         try:
             async with _opened(ends) as streams:
-                readers = ends.attach()  # before the program can write
+                readers = ends.attach()  # before the process can write
                 running = await self._node.start_process(spec, streams, beside=run.running.process)
         except OSError as error:
             ends.close()
@@ -396,7 +396,7 @@ class ProcessRuntime:
 def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
     """Opens volumes in other file systems than `directory`.
 
-    So the machine cannot unmount them while the container runs. Without this, `umount` would succeed, but the container would
+    So the host cannot unmount them while the container runs. Without this, `umount` would succeed, but the container would
     keep the file system in use, and a memory stick would not be written.
     """
     held, own = [], os.stat(directory).st_dev

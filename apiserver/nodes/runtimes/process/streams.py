@@ -21,9 +21,9 @@ _WRITE_BYTES = 65536
 
 
 class Output(asyncio.Protocol):
-    """One output stream of a program. The data goes to the log, if there is one, and to all attached readers.
+    """One output stream of a process. The data goes to the log, if there is one, and to all attached readers.
 
-    A slow reader makes the program wait.
+    A slow reader makes the process wait.
     """
 
     def __init__(self, stream: bytes, log: ContainerLog | None) -> None:
@@ -44,7 +44,7 @@ class Output(asyncio.Protocol):
             reader.feed_data(data)
 
     def connection_lost(self, error: Exception | None) -> None:
-        """error: ignored; a terminal reports EIO when its last program has ended."""
+        """error: ignored; a terminal reports EIO when its last process has ended."""
         if self._log is not None:
             self._log.end(self._stream)
         for reader in self._readers:
@@ -90,7 +90,7 @@ class TerminalTransport(asyncio.ReadTransport):
             data = os.read(self._terminal, 65536)
         except BlockingIOError:
             return
-        except OSError:  # the last program of the terminal has ended
+        except OSError:  # the last process of the terminal has ended
             data = b""
         if data:
             self._output.data_received(data)
@@ -112,7 +112,7 @@ class TerminalTransport(asyncio.ReadTransport):
 
 
 class Input:
-    """Writes to the stdin of a program: to a pipe or a terminal."""
+    """Writes to the stdin of a process: to a pipe or a terminal."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -125,7 +125,7 @@ class Input:
         async with self._lock:
             while data:
                 if self._descriptor < 0:
-                    raise BrokenPipeError("the program's input is closed")
+                    raise BrokenPipeError("the process's input is closed")
                 try:
                     data = data[os.write(self._descriptor, data[:_WRITE_BYTES]) :]
                 except BlockingIOError:
@@ -154,7 +154,7 @@ class Input:
 
 
 class Readers(NamedTuple):
-    """Readers for the output of a program. stderr: None with a terminal."""
+    """Readers for the output of a process. stderr: None with a terminal."""
 
     stdout: asyncio.StreamReader
     stderr: asyncio.StreamReader | None
@@ -175,7 +175,7 @@ class Ends:
         self._has_stdin = stdin
 
     async def open(self) -> StdioFds:
-        """Returns the program's ends of the streams. Close them when it has started."""
+        """Returns the process's ends of the streams. Close them when it has started."""
         if self.stderr is None:
             self._new_terminal, theirs = socket.socketpair()
             end = theirs.detach()
@@ -189,19 +189,19 @@ class Ends:
         for output in (self.stdout, self.stderr):
             end, its_end = os.pipe()
             await _read(end, output)
-            os.fchmod(its_end, 0o622)  # so that any user of the program can open it as /dev/stdout
+            os.fchmod(its_end, 0o622)  # so that any user of the process can open it as /dev/stdout
             ends.append(its_end)
         return StdioFds(stdin, *ends)
 
     def take_terminal(self) -> None:
-        """Does nothing if the program has none. Raises ProcessLookupError if the program was killed before it could open one."""
+        """Does nothing if the process has none. Raises ProcessLookupError if the process was killed before it could open one."""
         if self._new_terminal is not None:
             with self._new_terminal:
                 self._new_terminal.setblocking(False)
                 try:
                     _, (self.terminal,), _, _ = socket.recv_fds(self._new_terminal, 100, 1)
                 except BlockingIOError:
-                    raise ProcessLookupError(errno.ESRCH, "the program was killed while it started") from None
+                    raise ProcessLookupError(errno.ESRCH, "the process was killed while it started") from None
             os.set_inheritable(self.terminal, False)
             self.stdin = Input(os.dup(self.terminal))
             TerminalTransport(self.terminal, self.stdout)
@@ -211,14 +211,14 @@ class Ends:
         return Readers(self.stdout.attach(), None if self.stderr is None else self.stderr.attach())
 
     async def wait_ended(self) -> None:
-        """Waits until the program, and everything that it has started, has closed its output."""
+        """Waits until the process, and everything that it has started, has closed its output."""
         for output in self._outputs():
             await output.ended
 
     async def write(self, data: bytes) -> None:
         """Writes to stdin. Raises BrokenPipeError if there is none, or nobody reads it any more."""
         if self.stdin is None:
-            raise BrokenPipeError("the program has no input")
+            raise BrokenPipeError("the process has no input")
         await self.stdin.write(data)
 
     def close_stdin(self) -> None:

@@ -1,15 +1,15 @@
 """The keeper: the init process of a node, which creates sockets and pod networks and starts workloads.
 
-It is process 1 of the node's process namespace. When its parent exits, even by SIGKILL, the keeper reads EOF on its request socket
+It is PID 1 of the node's PID namespace. When its parent exits, even by SIGKILL, the keeper reads EOF on its request socket
 and exits too, and the kernel kills everything in the namespace.
 
-With the runtime `process`, it stays in the machine's mount namespace. With a copy, file systems would stay in use
-after the machine has unmounted them.
+With the runtime `process`, it stays in the host's mount namespace. With a copy, file systems would stay in use
+after the host has unmounted them.
 
 It processes messages from two unix sockets, one at a time:
 
     requests   [verb, argument, …] and descriptors   →  [result] or [null, errno, text]
-               a message {"ended": [[process id, exit code], …]} when programs have ended
+               a message {"ended": [[PID, exit code], …]} when workloads have exited
     sockets    [pod or "", family, type]             →  a new socket of that pod's network, or of the node's; or an error text
 
 Only the standard library is loaded, so that it starts at once and needs little memory (python -I -S).
@@ -120,7 +120,7 @@ class Keeper:
         kernel.enter(network, kernel.NEW_NETWORK)
 
     def do_remove_pod(self, pod: str) -> None:
-        """The kernel removes the pod's network when the last program in it has ended."""
+        """The kernel removes the pod's network when the last workload in it has exited."""
         for descriptor in self._pods.pop(pod, {}).values():
             os.close(descriptor)
 
@@ -144,7 +144,7 @@ class Keeper:
         return self._pods[pod] if mounts is None else {**self._pods[pod], kernel.NEW_MOUNTS: mounts}
 
     def do_join(self, process: int, *streams: int) -> int:
-        """Starts a program beside another one, in all of its namespaces."""
+        """Starts a workload beside another one, in all of its namespaces."""
         return self._fork_in(process, LaunchFds(*streams))
 
     def _fork_in(self, process: int, streams: LaunchFds, namespaces: dict[int, int] | None = None) -> int:
@@ -176,9 +176,9 @@ class Keeper:
             raise ProcessLookupError(3, "the process has ended")
 
     def do_usage(self, *arguments: int) -> None:
-        """Writes the usage of programs to a file, because it can be too long for a message.
+        """Writes the usage of workloads to a file, because it can be too long for a message.
 
-        arguments: process ids, by default those of all running programs; the file.
+        arguments: PIDs, by default those of all running workloads; the file.
         """
         *processes, file = arguments
         with open(file, "w", closefd=False) as found:
@@ -212,13 +212,13 @@ class Keeper:
         return True
 
     def report_ended(self) -> None:
-        """Reports all ended programs in one message, so that the socket does not fill up while the other side is busy."""
+        """Reports all ended workloads in one message, so that the socket does not fill up while the other side is busy."""
         ended = []
         while self._workloads:
             process, status = os.waitpid(-1, os.WNOHANG)
             if not process:
                 break
-            if process in self._workloads:  # others are orphans of the node's own programs
+            if process in self._workloads:  # others are orphans of the node's own workloads
                 self._workloads.remove(process)
                 code = os.waitstatus_to_exitcode(status)
                 ended.append([process, code if code >= 0 else 128 - code])
@@ -226,7 +226,7 @@ class Keeper:
             self._requests.send(json.dumps({"ended": ended}).encode())
 
     def protect_new_mounts(self) -> None:
-        """Call it when the machine has mounted or unmounted something."""
+        """Call it when the host has mounted or unmounted something."""
         protect_new_mounts(self._processes, self._workloads, [self._memory_volumes.namespace])
 
     def give_socket(self, sockets: socket.socket) -> None:

@@ -31,7 +31,7 @@ _KEPT = {0, 1, 3, 4, 5, 6, 7, 8, 10, 13, 18, 29, 31}
 _MOUNT_SETATTR, _WHOLE_TREE = 442, 0x8000
 _FLAGS = {b"ro": READ_ONLY, b"nosuid": 0x2, b"nodev": NO_DEVICES, b"noexec": 0x8}
 UNREACHABLE = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.EINVAL)
-"""Errors for a mount that is below another one, so that no program can reach it."""
+"""Errors for a mount that is below another one, so that no workload can reach it."""
 _CREATE_RULESET = 444
 _ADD_RULE = 445
 _RESTRICT_SELF = 446
@@ -60,14 +60,14 @@ def call(number: int, *arguments: object) -> int:
 
 
 def unshare(kinds: int) -> None:
-    """Moves this process into new namespaces. With NEW_PROCESSES it stays, and its next child is process 1 of the new one."""
+    """Moves this process into new namespaces. With NEW_PROCESSES it stays, and its next child is PID 1 of the new one."""
     _check(_libc.unshare(kinds))
 
 
 def unshare_users() -> None:
     """Moves this process, of root, into a new user namespace with the same ids.
 
-    Root keeps the permissions for files there, but has no rights over the machine's mounts, devices and settings.
+    Root keeps the permissions for files there, but has no rights over the host's mounts, devices and settings.
     """
     waiting, ready = os.pipe()
     owner, child = os.getpid(), os.fork()
@@ -103,7 +103,7 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
 
 
 class MountInfo(NamedTuple):
-    """A mount. flags: READ_ONLY and others. is_slave: what the machine mounts in it and unmounts changes here, too.
+    """A mount. flags: READ_ONLY and others. is_slave: what the host mounts in it and unmounts changes here, too.
 
     source: a device, or the name that was given for a file system without one.
     """
@@ -131,7 +131,7 @@ def read_mounts(process: str = "/proc/self") -> list[MountInfo]:
 
 
 def make_read_only(target: str, flags: int) -> None:
-    """Makes one mount read-only. flags: those that it has; an ordinary user may not clear them."""
+    """Makes one mount read-only. flags: those that it has; an unprivileged user may not clear them."""
     mount("", target, flags=REMOUNT | BIND | READ_ONLY | flags)
 
 
@@ -177,11 +177,11 @@ def drop_host_capabilities() -> None:
     It keeps the default capabilities of container runtimes, except CAP_MKNOD.
     """
     for capability in set(range(64)) - _KEPT:
-        _libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0)  # fails for ordinary users, who have none
+        _libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0)  # fails for unprivileged users, who have none
 
 
 def reject_new_privileges() -> None:
-    """Sets no_new_privs, which disables setuid binaries such as `sudo`. Unprivileged users need it to restrict
+    """Sets no_new_privs. It disables setuid binaries such as `sudo`. Unprivileged users need it to restrict
     themselves.
     """
     _check(_libc.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
@@ -202,7 +202,7 @@ def _landlock_version() -> int:
 
 
 def restrict_files(writable: Collection[int], readable: Iterable[int]) -> None:
-    """From now on, this process and its children can only change and read these open files, and directories with all they contain.
+    """Restricts this process and its children to these open files and directory trees, with Landlock.
 
     They can still list all directories, and change the permissions and times of all files. Needs no rights. Source: landlock(7).
     """

@@ -140,7 +140,7 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: Allowed | None 
 def _open_all_but(hidden: Sequence[str], directory: str = "/") -> Iterator[int]:
     """Opens files and directories, one at a time, that together contain everything in `directory` except hidden ones.
 
-    hidden: paths without links.
+    hidden: paths without symlinks.
     """
     for entry in os.scandir(directory):
         if entry.path in hidden or entry.is_symlink():
@@ -189,7 +189,7 @@ def _take_streams(streams: LaunchFds) -> None:
 
 
 def _take_terminal() -> None:
-    """Makes the standard streams a terminal, which other programs of the container can open, too."""
+    """Makes the standard streams a terminal, which other workloads of the container can open, too."""
     terminal = send_terminal(0)
     for number in (0, 1, 2):
         os.dup2(terminal, number)

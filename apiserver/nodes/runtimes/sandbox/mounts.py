@@ -18,7 +18,7 @@ from apiserver.nodes.runtimes.sandbox import kernel
 from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
 
 MEMORY_VOLUME = "memory-volume"
-"""The source of mounts that the node has made for volumes of pods. They are not the machine's."""
+"""The source of mounts that the node has made for volumes of pods. They are not the host's."""
 
 
 def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[int]]:
@@ -46,7 +46,7 @@ def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[i
 
 
 def open_processes() -> str:
-    """Mounts /proc for the processes of this process namespace. Returns its path, which only this process can use."""
+    """Mounts /proc for the processes of this PID namespace. Returns its path, which only this process can use."""
 
     def work() -> tuple[str, list[int]]:
         kernel.unshare(kernel.NEW_MOUNTS)
@@ -57,7 +57,7 @@ def open_processes() -> str:
 
 
 class MemoryVolumes:
-    """Volumes in memory. Each is mounted at a directory of the machine, and ends when this directory is deleted.
+    """Tmpfs volumes. Each is mounted at a directory of the host, and ends when this directory is deleted.
 
     namespace: the mount namespace in which containers find them; None if there are none.
     """
@@ -93,7 +93,7 @@ class MemoryVolumes:
 
 
 def mount_memory(directory: str, options: str, sub_path: str) -> str:
-    """Mounts a file system in memory, unless there is one. Returns `make_dir` of sub_path."""
+    """Mounts a tmpfs, unless there is one. Returns `make_dir` of sub_path."""
     root = os.path.realpath(directory)
     if not os.path.ismount(root):
         kernel.mount(MEMORY_VOLUME, root, "tmpfs", options=options)
@@ -101,7 +101,7 @@ def mount_memory(directory: str, options: str, sub_path: str) -> str:
 
 
 def bind(volume: str, sub_path: str, target: str) -> None:
-    """Mounts a file or directory of a volume at a new path, where no container can replace it. It follows no links."""
+    """Mounts a file or directory of a volume at a new path, where no container can replace it. It follows no symlinks."""
     with open_beneath(volume, sub_path) as source:
         is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
         with open_beneath("/", target, make="directory" if is_dir else "file") as place:
@@ -134,7 +134,7 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
             if process in workloads:
                 os.kill(process, signal.SIGKILL)
         except OSError:
-            pass  # it has ended
+            pass  # it has exited
     if not found:
         return
 
@@ -157,7 +157,7 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
 
 
 def _kill_beside(process: int, directory: str, processes: Collection[int]) -> None:
-    """Kills everything in the process namespace of a process: with its first process, the kernel ends all others."""
+    """Kills everything in the PID namespace of a process: with its first process, the kernel ends all others."""
     with suppress(FileNotFoundError):
         namespace = os.stat(f"{directory}/{process}/ns/pid")
         for other in processes:

@@ -1,6 +1,6 @@
 """Configures the interfaces, addresses and routes of the current network namespace with rtnetlink.
 
-Does the same as `ip link`, `ip address` and `ip route`, but without starting a program: a pod's network is ready in about 1 ms.
+Does the same as `ip link`, `ip address` and `ip route`, but without starting a process: a pod's network is ready in about 1 ms.
 Numbers and layouts: rtnetlink(7), and linux/if_link.h, if_addr.h and rtnetlink.h.
 """
 

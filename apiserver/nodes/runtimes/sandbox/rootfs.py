@@ -1,17 +1,17 @@
 """The root file system of a container: overlays of the host's files, a writable layer, and volumes.
 
-    /usr /etc /var …   overlays: the machine's directories can be read; changes go to a layer in memory that ends with the container
+    /usr /etc /var …   overlays: the host's directories can be read; changes go to a layer in memory that ends with the container
     /dev /run /proc    new ones
-    /sys               the machine's, but read-only, as the kernel's settings below /proc
+    /sys               the host's, but read-only, as the kernel's settings below /proc
     private files      hidden: those that kvcluster has written, such as kubeconfigs
     volumes, files     mounted at their paths, whose missing parts are created in the layer
-    /.machine          the machine's files, read-only. Links lead there from files and mounts that cannot be in an overlay
+    /.machine          the host's files, read-only. Symlinks lead there from files and mounts that cannot be in an overlay
 
-So a container changes nothing on the host but its volumes. An ordinary user can do all of this in a user namespace, in
+So a container changes nothing on the host but its volumes. An unprivileged user can do all of this in a user namespace, in
 about 5 ms.
 
-An overlay does not show what is mounted inside its directory, and ordinary users may not create one above such mounts. So a directory
-that contains mounts is a new directory in the layer, with an overlay or a link for each name in it.
+An overlay does not show what is mounted inside its directory, and unprivileged users may not create one above such mounts.
+So a directory that contains mounts is a new directory in the layer, with an overlay or a symlink for each name in it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath, path_of
 
 _MACHINE, _LAYERS = "/.machine", "/.layers"
 _NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
-"""Where volumes are mounted first, because no other program can reach these paths."""
+"""Where volumes are mounted first, because no other workload can reach these paths."""
 _NEW = ("dev", "proc", "run", "sys")
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
 _SYSTEM = (
@@ -39,18 +39,18 @@ _SYSTEM = (
 )  # fmt: skip
 """Mounts that are overlays, like those that contain the user's home directory.
 
-All others are links, because an overlay would keep a file system in use when the machine unmounts it.
+All others are symlinks, because an overlay would keep a file system in use when the host unmounts it.
 """
 _DEPTH = 4
-"""At this depth, a directory that contains mounts is a link."""
+"""At this depth, a directory that contains mounts is a symlink."""
 _MANY = 200
-"""If a directory with mounts contains so many names, they are all links, because each overlay takes 0.1 ms."""
+"""If a directory with mounts contains so many names, they are all symlinks, because each overlay takes 0.1 ms."""
 
 
 class Volume(NamedTuple):
-    """A file or directory of this machine (source), and its path in the container (target). Both are absolute.
+    """A file or directory of the host (source), and its path in the container (target). Both are absolute.
 
-    sub_path: a file or directory in the source. Other containers may replace what is there, so links in it are not followed.
+    sub_path: a file or directory in the source. Other containers may replace what is there, so symlinks in it are not followed.
     """
 
     source: str
@@ -64,8 +64,8 @@ def change_root(
 ) -> None:
     """Gives this process the file system described above. files: contents by path, unless a volume hides the path.
 
-    hidden: files and directories of the machine that it sees only in volumes. There may be nothing at some of these paths.
-    read_only: only volumes and /dev can be written to. The process needs a process namespace of its own, for /proc.
+    hidden: files and directories of the host that it sees only in volumes. There may be nothing at some of these paths.
+    read_only: only volumes and /dev can be written to. The process needs a PID namespace of its own, for /proc.
     """
     for volume in volumes:
         _check_permission(volume.source)
@@ -112,16 +112,16 @@ def change_root(
 
 
 def _check_permission(path: str) -> None:
-    """Raises OSError if this user may not use a device. Otherwise the program would start, and fail for reasons of its own."""
+    """Raises OSError if this user may not use a device. Otherwise the workload would start, and fail for reasons of its own."""
     mode = os.stat(path).st_mode
     if (stat.S_ISCHR(mode) or stat.S_ISBLK(mode)) and not os.access(path, os.R_OK):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
 
 
 def _start_new_root() -> None:
-    """Creates an empty root directory. The machine's files are at _MACHINE from now on.
+    """Creates an empty root directory. The host's files are at _MACHINE from now on.
 
-    One file system in memory contains everything that the container writes, so that it can be measured.
+    One tmpfs contains everything that the container writes, so that it can be measured.
     """
     kernel.unshare(kernel.NEW_MOUNTS)
     kernel.mount("container", "/tmp", "tmpfs", options="mode=755")
@@ -157,41 +157,41 @@ def _make_new_dirs() -> None:
 
 def _protect_host(view: _View) -> None:
     """Makes _MACHINE read-only. Directories of which the container has its own are the same there."""
-    # A mount on a socket would keep its file system in use when the machine unmounts it.
+    # A mount on a socket would keep its file system in use when the host unmounts it.
     own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
     for path in own:
-        with suppress(FileNotFoundError):  # the machine has just deleted it
+        with suppress(FileNotFoundError):  # the host has just deleted it
             kernel.mount(path, _MACHINE + path, flags=kernel.BIND)
     below_own = tuple(path + "/" for path in own)
     for path in sockets:
         if not path.startswith(below_own):
-            with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # programs cannot reach it either
+            with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
                 kernel.mount("/dev/null", _MACHINE + path, flags=kernel.BIND)
 
 
 def _hide(path: str, shown: str) -> None:
     """Puts an empty file or directory in place of a private one. shown: where the container sees it."""
-    if os.path.realpath(shown) != shown:  # behind a link to _MACHINE, where it is hidden, too
+    if os.path.realpath(shown) != shown:  # behind a symlink to _MACHINE, where it is hidden, too
         return
-    with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # programs cannot reach it either
+    with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
         source = "/dev/null"
         if os.path.isdir(shown):
             source = f"{_LAYERS}/private{len(os.listdir(_LAYERS))}"
             os.mkdir(source)
-        elif path == shown and not os.path.lexists(path):  # the machine may create it later
+        elif path == shown and not os.path.lexists(path):  # the host may create it later
             os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
         kernel.mount(source, shown, flags=kernel.BIND)
 
 
 def _find_sockets() -> list[str]:
-    """The paths of the unix sockets at which programs of the machine listen. Source of the format: proc_net(5)."""
+    """The paths of the unix sockets at which host processes listen. Source of the format: proc_net(5)."""
     with suppress(OSError), open(_MACHINE + "/proc/1/net/unix", errors="surrogateescape") as file:
         return [line[line.index(" /") + 1 :].rstrip("\n") for line in file if " /" in line]
     return []
 
 
 def _mount(volume: Volume) -> None:
-    """Mounts a volume. Programs of other containers may change the directories of volumes meanwhile, so no link is followed."""
+    """Mounts a volume without following symlinks, because other containers may change its directories meanwhile."""
     with open_beneath("/", volume.source) as source:
         is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
         place = _NEW_DIR if is_dir else _NEW_FILE
@@ -202,7 +202,7 @@ def _mount(volume: Volume) -> None:
         if not volume.read_only and os.statvfs(path_of(target)).f_flag & os.ST_RDONLY:
             kernel.mount(
                 "", place, flags=kernel.PRIVATE | kernel.RECURSIVE
-            )  # to differ from what the machine mounts there
+            )  # to differ from what the host mounts there
         kernel.mount(place, path_of(target), flags=kernel.MOVE)
 
 
@@ -216,9 +216,9 @@ def _make_like(volume: Volume, path: str) -> None:
 
 
 class _View:
-    """Shows the machine's files at the same paths. mounted: paths of the machine's mounts. volumes: are mounted later.
+    """Shows the host's files at the same paths. mounted: paths of the host's mounts. volumes: are mounted later.
 
-    overlays: the paths of the overlays. hidden: sockets and pipes, to which a program could write although they are read-only.
+    overlays: the paths of the overlays. hidden: sockets and pipes, to which a workload could write although they are read-only.
     """
 
     def __init__(self, mounted: set[str], home: str, volumes: list[Volume]) -> None:
@@ -235,7 +235,7 @@ class _View:
             return
         contains_volumes = any(volume.target.startswith(path + "/") for volume in self._volumes)
         if path in self._mounted - self._used and not contains_volumes:
-            os.symlink(source, path)  # without a look at it: a network file system may not answer
+            os.symlink(source, path)  # without a look at it: a network file system may not respond
         elif os.path.islink(source):
             os.symlink(os.readlink(source), path)
         elif stat.S_IFMT(os.lstat(source).st_mode) in (stat.S_IFSOCK, stat.S_IFIFO):
@@ -276,7 +276,7 @@ class _View:
         except PermissionError:
             return
         for name in names:
-            with suppress(FileNotFoundError):  # the machine has just deleted it
+            with suppress(FileNotFoundError):  # the host has just deleted it
                 self.show(f"{path}/{name}", (depth if len(names) < _MANY else _DEPTH) + 1)
 
     def _add_overlay(self, path: str) -> bool:
@@ -284,7 +284,7 @@ class _View:
         directory = f"{_LAYERS}/{len(os.listdir(_LAYERS))}"
         for name in ("upper", "work"):
             os.makedirs(f"{directory}/{name}", exist_ok=True)
-        for volume in self._volumes:  # this user may not write to the machine's directories
+        for volume in self._volumes:  # this user may not write to the host's directories
             if volume.target.startswith(path + "/") and not os.path.lexists(_MACHINE + volume.target):
                 _make_like(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
         if self._home.startswith(path + "/"):

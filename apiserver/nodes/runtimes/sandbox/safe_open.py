@@ -38,7 +38,7 @@ def resolve_beneath(directory: str, path: str) -> str:
             found.append(name)
             try:
                 target = os.readlink("/".join([root, *found]))
-            except OSError:  # it is no link, or missing
+            except OSError:  # it is no symlink, or missing
                 continue
             links += 1
             if links > _MAX_LINKS:
@@ -77,7 +77,7 @@ def open_beneath(
 
 
 def make_dir(volume: str, path: str) -> str:
-    """Returns the path below a volume, with its links resolved. If there is nothing, a directory for the same users is created.
+    """Resolves a path under a volume. If it is missing, creates a directory there for the same users.
 
     Raises OSError, PermissionError if it leads out of the volume.
     """
@@ -99,7 +99,7 @@ def _make(name: str, above: int, *, is_file: bool, mode: int | None) -> None:
         else:
             os.mkdir(name, dir_fd=above)
             made = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=above)
-    except FileExistsError:  # another program was faster
+    except FileExistsError:  # another workload was faster
         return
     if mode is not None:
         os.fchmod(made, mode)
@@ -112,7 +112,7 @@ def path_of(descriptor: int) -> str:
 
 
 def read_beneath(directory: str, path: str, limit_bytes: int) -> bytes:
-    """Reads a file below a directory, also by links that stay in it.
+    """Reads a file below a directory, also by symlinks that stay in it.
 
     Raises OSError, and ValueError if it is too long or something else than a file.
     """

@@ -49,7 +49,7 @@ def main() -> NoReturn:
     for descriptor in allowed.opened:
         os.close(descriptor)
     null = os.open(os.devnull, os.O_RDWR)
-    for number in (0, 1, 2):  # so that the program's streams end with the program
+    for number in (0, 1, 2):  # so that the workload's streams end with the workload
         os.dup2(null, number)
     os.close(trouble)
     threading.Thread(target=_watch, args=(lifeline,), daemon=True).start()
@@ -103,7 +103,7 @@ def _is_own(process: int) -> bool:
         try:
             with open(f"/proc/{process}/stat") as file:
                 process = int(file.read().rpartition(")")[2].split()[1])
-        except OSError:  # it has ended
+        except OSError:  # it has exited
             return False
         if process == os.getpid():
             return True

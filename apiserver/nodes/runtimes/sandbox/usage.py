@@ -18,7 +18,7 @@ class _Process(NamedTuple):
 
 
 def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int, tuple[int, int]]:
-    """Returns (nanoseconds of CPU time, bytes of memory) by process id; {} on systems without /proc.
+    """Returns (nanoseconds of CPU time, bytes of memory) by PID; {} on systems without /proc.
 
     directory: /proc of these processes.
 
@@ -36,7 +36,7 @@ def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int 
     """Returns the bytes that a process and its descendants use alone. It takes longer than `read_usage`.
 
     Memory that they share counts once. Mapped files of a disk do not count, because the kernel can drop them. written_bytes: from
-    `read_written`. Programs may have mapped these files, so only the larger one of both counts.
+    `read_written`. Workloads may have mapped these files, so only the larger one of both counts.
     """
     sizes_kb = {"Pss_Anon": 0, "Pss_Shmem": 0}
     for number, _ in _find_descendants(_read_processes(directory), {workload}):
@@ -51,10 +51,10 @@ def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int 
 def read_written(workload: int, directory: str) -> int:
     """Returns the bytes of the files that a container has written outside of its volumes: they are in memory.
 
-    0 for programs that see the machine's own files.
+    0 for workloads that see the host's own files.
     """
     root = f"{directory}/{workload}/root"
-    with suppress(OSError):  # it has ended
+    with suppress(OSError):  # it has exited
         if os.stat(root).st_dev != os.stat("/").st_dev:
             used = os.statvfs(root)
             return (used.f_blocks - used.f_bfree) * used.f_frsize
@@ -62,7 +62,7 @@ def read_written(workload: int, directory: str) -> int:
 
 
 def _find_descendants(processes: Mapping[int, _Process], workloads: Collection[int]) -> Iterator[tuple[int, int]]:
-    """Yields each process of the programs, with the program that it belongs to."""
+    """Yields each process of the workloads, with the workload that it belongs to."""
     for number in processes:
         top = number
         while top not in workloads and top in processes:

@@ -1,4 +1,4 @@
-"""The kubelet of a node "n1" that runs no programs, and functions that read what it reports."""
+"""The kubelet of a node "n1" that runs no processes, and functions that read what it reports."""
 
 from __future__ import annotations
 

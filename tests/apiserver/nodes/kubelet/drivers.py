@@ -22,7 +22,7 @@ CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 
 
 def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes, RpcMethod]:
-    """The service that the kubelet asks for a driver. statuses: gets the kubelet's answers."""
+    """The service that the kubelet asks for a driver. statuses: gets the kubelet's responses."""
 
     def notify(call: ServiceCall, payload: bytes) -> None:
         status = pb.DriverRegistered.FromString(payload)
@@ -43,8 +43,8 @@ class ClaimDriver:
     calls     all calls so far, as "METHOD CLAIM …"
     statuses  what the kubelet has said about the registration
     error     is returned for each claim, if it is not empty
-    fault     "crash", "garbage", "flood" or "silence", instead of a right answer
-    hooks     programs that the devices need
+    fault     "crash", "garbage", "flood" or "silence", instead of a valid response
+    hooks     binaries that the devices need
     """
 
     def __init__(self, node: Path, name: str = DRIVER, socket: str = "gpu.sock", version: str = "v1.DRAPlugin") -> None:
@@ -101,7 +101,7 @@ class ClaimDriver:
         )
 
     def _respond(
-        self, call: ServiceCall, verb: str, payload: bytes, answer: Any, result: Any, make: Callable[..., Any]
+        self, call: ServiceCall, verb: str, payload: bytes, response_type: Any, result: Any, make: Callable[..., Any]
     ) -> None:
         claims = pb.ClaimsRequest.FromString(payload).claims
         self.calls.append(" ".join([verb, *(claim.name for claim in claims)]))
@@ -113,7 +113,7 @@ class ClaimDriver:
             call.reply(bytes(5_000_000))
         elif self.fault != "silence":
             results = {each.uid: result(error=self.error) if self.error else make(each) for each in claims}
-            call.reply(answer(claims=results).SerializeToString())
+            call.reply(response_type(claims=results).SerializeToString())
 
     def _describe(self, claim: pb.ClaimReference) -> str:
         """Writes a CDI file for the claim, and returns the id of the device in it."""

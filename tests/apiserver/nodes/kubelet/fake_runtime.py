@@ -1,4 +1,4 @@
-"""A container runtime for tests of the kubelet, which runs no programs: tests decide what happens to its containers."""
+"""A container runtime for tests of the kubelet, which runs no processes: tests decide what happens to its containers."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class FakeRuntime:
     """images: names of the images that are present. registry: those that can be pulled.
 
     failures: for each method, the errors that its next calls raise. outputs: for each command, its output and exit code.
-    configs: of the containers, by id. ports: maps the ports of pods to ports of this machine.
+    configs: of the containers, by id. ports: maps the ports of pods to ports of the host.
     ignores_term: names of containers that only KILL ends. found_problems: what `problems` returns. used_bytes: the memory of
     each container. calls: all calls so far.
     """

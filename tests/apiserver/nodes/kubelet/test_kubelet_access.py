@@ -1,4 +1,4 @@
-"""Access to the ports of pods that run real programs: the API server's proxy, and kubectl port-forward.
+"""Access to the ports of pods that run real processes: the API server's proxy, and kubectl port-forward.
 
 Logs and exec are tested in tests/acceptance/scripts/nodes.
 """

@@ -88,7 +88,7 @@ async def test_a_pod_waits_for_its_driver_and_others_go_on(api, client, runtime,
         ("crash", "rpc error: code = Internal desc = the driver has a bug"),
         ("garbage", "NodePrepareResources cannot be decoded"),
         ("flood", "code = ResourceExhausted desc = grpc: received message larger than max (5000000 vs. 4194304)"),
-        ("silence", "rpc error: code = DeadlineExceeded desc = no answer within 45 s"),
+        ("silence", "rpc error: code = DeadlineExceeded desc = no response within 45 s"),
     ],
 )
 async def test_a_pod_can_be_deleted_while_its_driver_is_broken(
@@ -254,12 +254,12 @@ async def test_garbage_in_the_directory_of_drivers_stops_nobody(
     (directory / "notes.sock").write_text("not a socket")
     (directory / "directory").mkdir()
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
     async def keep_silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None: ...
 
-    for name, reply in (("0-http", answer), ("1-silent", keep_silent)):
+    for name, reply in (("0-http", respond), ("1-silent", keep_silent)):
         garbage = socket.socket(socket.AF_UNIX)
         with contextlib.chdir(directory):  # the path may have only 103 bytes
             garbage.bind(name)

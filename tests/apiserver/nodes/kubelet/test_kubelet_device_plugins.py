@@ -72,7 +72,7 @@ async def test_a_pod_is_rejected_if_its_devices_are_not_free(api, client, plugin
     ("error", "why"),
     [
         ("the disk is full", "code = Unknown desc = the disk is full"),
-        ("", "code = DeadlineExceeded desc = no answer within 45 s"),
+        ("", "code = DeadlineExceeded desc = no response within 45 s"),
     ],
 )
 async def test_a_pod_is_rejected_if_the_plugin_cannot_allocate(
@@ -246,7 +246,7 @@ async def test_a_plugin_may_register_before_it_listens(plugin, tmp_path, start_k
     await registration
 
 
-async def test_the_connection_to_a_plugin_that_does_not_answer_is_closed(plugin, tmp_path, start_kubelet, eventually):
+async def test_the_connection_to_a_plugin_that_does_not_respond_is_closed(plugin, tmp_path, start_kubelet, eventually):
     is_closed = asyncio.Event()
 
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -260,7 +260,7 @@ async def test_the_connection_to_a_plugin_that_does_not_answer_is_closed(plugin,
         await asyncio.start_unix_server(greet, "silent.sock")
     registration = asyncio.create_task(plugin.register("silent.sock"))
     await eventually(is_closed.is_set, step_s=1)
-    with pytest.raises(DriverError, match="no answer within 45 s"):
+    with pytest.raises(DriverError, match="no response within 45 s"):
         await registration
 
 

@@ -1,4 +1,4 @@
-"""Probes and lifecycle hooks: HTTP, TCP, gRPC and commands, against servers on this machine."""
+"""Probes and lifecycle hooks: HTTP, TCP, gRPC and commands, against servers on the host."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 def target(**ports: int) -> HandlerTarget:
-    """A container in a fake runtime. p80=PORT: port 80 of its pod leads to PORT of this machine."""
+    """A container in a fake runtime. p80=PORT: port 80 of its pod leads to PORT of the host."""
     runtime = FakeRuntime(ManualTimerClock())
     runtime.ports = {int(name[1:]): port for name, port in ports.items()}
     runtime.outputs = {"ok": ("", 0), "bad": ("no tables", 2)}
@@ -29,7 +29,7 @@ def target(**ports: int) -> HandlerTarget:
 
 @asynccontextmanager
 async def serving(serve: Serve) -> AsyncIterator[int]:
-    """Runs a server on a free port of this machine, and yields the port."""
+    """Runs a server on a free port of the host, and yields the port."""
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     async with server:
         yield server.sockets[0].getsockname()[1]

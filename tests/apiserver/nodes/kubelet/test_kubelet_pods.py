@@ -86,7 +86,7 @@ async def test_the_pull_policy_is_respected(api, client, runtime, start_kubelet,
     assert "pull_image web:1" in runtime.calls
 
 
-async def test_a_missing_program_is_reported(api, client, runtime, start_kubelet, eventually):
+async def test_a_missing_binary_is_reported(api, client, runtime, start_kubelet, eventually):
     error = RuntimeFailure("", 'exec: "wbe": executable file not found in $PATH')
     runtime.failures["start_container"] = [error] * 9
     await start_kubelet()
@@ -340,9 +340,9 @@ async def test_the_node_reports_its_capacity_and_problems_of_the_runtime(api, ru
         return f"{condition['status']}: {condition['message']}"
 
     assert ready() == "True: kubelet is posting ready status"
-    runtime.found_problems = ["no answer"]
-    runtime.failures["version"] = [RuntimeFailure("", "no answer")]
-    await eventually(lambda: ready() == "False: no answer", step_s=1)
+    runtime.found_problems = ["no response"]
+    runtime.failures["version"] = [RuntimeFailure("", "no response")]
+    await eventually(lambda: ready() == "False: no response", step_s=1)
     runtime.found_problems = []
     await eventually(lambda: ready().startswith("True"), step_s=1)
 
@@ -394,19 +394,19 @@ async def test_pods_keep_running_while_the_api_server_fails(api, client, runtime
     await eventually(lambda: api.one("pods", "shop")["status"]["containerStatuses"][0]["restartCount"] == 1)
 
 
-async def test_conditions_lose_their_reasons_although_answers_are_lost(
+async def test_conditions_lose_their_reasons_although_responses_are_lost(
     api, client, runtime, start_kubelet, eventually, monkeypatch
 ):
     await start_kubelet()
     send = api.request
 
-    async def lose_answer(method: str, path: str, **more: Any) -> Any:
+    async def lose_response(method: str, path: str, **more: Any) -> Any:
         response = await send(method, path, **more)
         if path.endswith("shop/status") and not ready_condition(api).get("status") == "True":
             raise ServerUnreachableError("connection reset by peer")
         return response
 
-    monkeypatch.setattr(api, "request", lose_answer)
+    monkeypatch.setattr(api, "request", lose_response)
     await client.create("pods", pod(container={"image": "wbe:1"}))
     await eventually(lambda: ready_condition(api).get("reason") == "ContainersNotReady")
     runtime.registry.add("wbe:1")

@@ -1,4 +1,4 @@
-"""Pods that run real programs: API server, kubelet and each container runtime together."""
+"""Pods that run real processes: API server, kubelet and each container runtime together."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ mkfifo /end; busybox cat /end & wait
 
 @pytest.fixture(params=["process", "cri"])
 async def kubelet(api, request, monkeypatch) -> AsyncIterator[Kubelet]:
-    """A node that runs programs, with the system clock."""
+    """A node that runs processes, with the system clock."""
     if request.param == "cri" and (missing := missing_packages("cri")):
         pytest.skip(f"not installed: {' '.join(missing)}")
     directory = Path(tempfile.mkdtemp(prefix="kvcluster-test-"))
@@ -47,7 +47,7 @@ async def kubelet(api, request, monkeypatch) -> AsyncIterator[Kubelet]:
         try:
             machine = await stack.enter_async_context(open_node_host(request.param))
         except NamespacesRejectedError as rejected:
-            pytest.skip(f"this machine rejects namespaces: {rejected}")
+            pytest.skip(f"the host forbids namespaces: {rejected}")
         address = await stack.enter_async_context(machine.network.node_address())
         runtime = await stack.enter_async_context(machine.open_runtime("n1", address))
         kubelet = Kubelet(Client(api), runtime, NodeIdentity("n1", address), directory / "n1", LoopClock())
@@ -98,7 +98,7 @@ async def test_a_web_server_becomes_ready_is_restarted_and_is_deleted(api, clien
     assert await kubelet.runtime.list_sandboxes() == []
 
 
-async def test_a_missing_program_is_a_start_error(client, kubelet):
+async def test_a_missing_binary_is_a_start_error(client, kubelet):
     await client.create("pods", pod(container={"command": ["wbe"]}, restartPolicy="Never"))
     failed = await find(client, lambda event: event["reason"] == "Failed", "events")
     assert "wbe" in failed["message"]
@@ -110,7 +110,7 @@ IS_PROTECTED = "while read -r _ _ _ _ path flags _; do case $path:$flags in /pro
 
 
 async def test_only_privileged_containers_can_change_the_settings_of_the_kernel(client, kubelet):
-    """They are those of the whole machine if root has started the cluster."""
+    """They are those of the whole host if root has started the cluster."""
     for name, context in (("plain", {}), ("privileged", {"privileged": True})):
         web = {"command": ["sh", "-c", f"{IS_PROTECTED} < /proc/self/mountinfo"], "securityContext": context}
         await client.create("pods", pod(name, web, restartPolicy="Never"))

@@ -99,7 +99,7 @@ async def running_kubelet(cluster: AsyncLocalCluster, directory: Path) -> AsyncI
 async def ask(
     url: str, token: str = "", method: str = "GET", *, sender: str = HOST, tls: ssl.SSLContext | bool = False
 ) -> int:
-    """The status of the answer. A POST asks for a connection with SPDY."""
+    """The status of the response. A POST asks for a connection with SPDY."""
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     async with (
         aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls, local_addr=(sender, 0))) as session,
@@ -140,6 +140,6 @@ async def test_a_kubelet_that_is_started_again_reports_its_new_port(cluster, tmp
         async with running_kubelet(cluster, tmp_path / "node") as url:
             assert await ask(f"{url}/healthz", "stranger") == 401
             node = await cluster.client().get("nodes", "n1")
-            node["metadata"]["annotations"][SOCKET_ANNOTATION] = ""  # as with an API server on another machine
+            node["metadata"]["annotations"][SOCKET_ANNOTATION] = ""  # as with an API server on another host
             assert has_kubelet(node)
-        assert not has_kubelet(node), "another program may run the node now"
+        assert not has_kubelet(node), "another process may run the node now"

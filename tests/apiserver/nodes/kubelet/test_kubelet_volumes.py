@@ -39,7 +39,7 @@ def test_if_the_disk_is_full_the_old_files_stay(tmp_path: Path, monkeypatch):
     with pytest.raises(OSError):
         write_files(tmp_path, {"a": File(b"2")})
     assert (tmp_path / "a").read_bytes() == b"1"
-    assert len(list(tmp_path.iterdir())) == 3  # a, ..data and the directory that ..data links to
+    assert len(list(tmp_path.iterdir())) == 3  # a, ..data and the directory that ..data symlinks to
 
 
 def test_a_sub_path_cannot_leave_its_volume(tmp_path: Path):
@@ -208,7 +208,7 @@ async def test_directories_of_the_node_can_be_mounted(api, client, runtime, star
     await client.create("pods", pod(**volumes({"name": "scratch", "emptyDir": {}}, host_path)))
     await eventually(lambda: "running" in state_of(api))
     assert (mounted(runtime)["/data"], mounted(runtime)["/scratch"].is_dir()) == (tmp_path / "data", True)
-    os.mkfifo(tmp_path / "pipe")  # to open it would take until another program writes to it
+    os.mkfifo(tmp_path / "pipe")  # to open it would take until another process writes to it
     pipe = {"name": "data", "hostPath": {"path": str(tmp_path / "pipe"), "type": "FileOrCreate"}}
     await client.create("pods", pod("pipe", **volumes(pipe)))
     text = f'volume "data" : hostPath type check failed: {tmp_path / "pipe"} is not a file'
@@ -234,7 +234,7 @@ async def test_drivers_do_not_see_the_secrets_of_pods(api, client, runtime, star
 async def test_containers_cannot_write_to_a_directory_that_the_kubelet_updates(
     runtime, start_kubelet, client, eventually, api
 ):
-    """A link in the place of a directory would lead the kubelet to other files of the machine."""
+    """A symlink in the place of a directory would lead the kubelet to other files of the host."""
     await start_kubelet()
     field = {"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}
     own = [{"name": "about", "downwardAPI": {"items": [field]}}, {"name": "scratch", "emptyDir": {}}]

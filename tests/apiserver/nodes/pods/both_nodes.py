@@ -1,6 +1,6 @@
-"""A simulated node and one that runs programs, in one cluster whose time the test moves.
+"""A simulated node and one that runs processes, in one cluster whose time the test moves.
 
-Both get the same pods, each node in a namespace of its own. What programs do by themselves takes no time: the time moves only
+Both get the same pods, each node in a namespace of its own. What processes do by themselves takes no time: the time moves only
 when nothing is left to do, and then to the next event.
 """
 
@@ -35,7 +35,7 @@ IMAGES = ("busybox:1", "web:1", "web:2")
 """They are on both nodes already."""
 IGNORES_TERM = "trap '' TERM"
 ENDLESS = "sleep infinity"
-"""Programs without this text end by themselves, and those with IGNORES_TERM only by KILL."""
+"""Commands without this string end by themselves, and those with IGNORES_TERM only by KILL."""
 _FOR_EVER_S = 1e9
 _ADDRESS = re.compile(r"\b\d+\.\d+\.\d+\.\d+\b")
 _CONTAINERS = ("initContainers", "containers", "ephemeralContainers")
@@ -53,7 +53,7 @@ class Life(NamedTuple):
 
 
 class ScriptedRuntime(ProcessRuntime):
-    """Programs of this machine whose grace periods pass on the clock of the test. Images exist as on simulated nodes.
+    """Host processes whose grace periods pass on the clock of the test. Images exist as on simulated nodes.
 
     stubborn: the containers that have got TERM, and may ignore it until they are killed.
     """
@@ -130,7 +130,7 @@ class BothNodes:
             raise AssertionError(f"these do not end: {list(self._find_busy())}") from None
 
     def _find_busy(self) -> Iterator[tuple[str, object]]:
-        """What programs do, or the kubelet with them, and that takes no time on the clock. With the names of the pods."""
+        """What processes do, or the kubelet with them, and that takes no time on the clock. With the names of the pods."""
         for worker in self._kubelet.workers.values():
             pod = worker.machine.pod
             for action in worker.tasks:
@@ -187,7 +187,7 @@ def _describe(pod: Object, events: list[Object]) -> Object:
 
 @asynccontextmanager
 async def open_nodes(clock: VirtualClock, directory: Path) -> AsyncIterator[BothNodes]:
-    """Raises NamespacesRejectedError if this machine cannot run programs in namespaces."""
+    """Raises NamespacesRejectedError if the host cannot run processes in namespaces."""
     async with AsyncExitStack() as stack:
         network = await open_namespace()
         stack.push_async_callback(network.close)

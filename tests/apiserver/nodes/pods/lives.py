@@ -12,7 +12,7 @@ from tests.apiserver.nodes.pods.both_nodes import ENDLESS, IGNORES_TERM, Act, Li
 ENDS = ["true"]
 FAILS = ["sh", "-c", "exit 3"]
 FOR_EVER = ["sh", "-c", f"trap 'exit 143' TERM; {ENDLESS} & wait"]
-"""Without the trap, TERM would have no effect, because the program is the first process of its container."""
+"""Without the trap, TERM would have no effect, because the process is the first process of its container."""
 STUBBORN = ["sh", "-c", f"{IGNORES_TERM}; {ENDLESS}"]
 POLITE = ["sh", "-c", f"trap 'exit 0' TERM; {ENDLESS} & wait"]
 POLITE_NOTES = {"nodes.kvcluster/terminate-exit-code": "0"}
@@ -60,7 +60,7 @@ async def evict(client: Client, namespace: str, pod: str) -> None:
 # Restart policies -----------------------------------------------------------------------------------------------------
 
 POLICIES = ("Always", "OnFailure", "Never")
-PROGRAMS = {"ends": ENDS, "fails": FAILS, "runs": FOR_EVER}
+COMMANDS = {"ends": ENDS, "fails": FAILS, "runs": FOR_EVER}
 SETUP = container(ENDS, "setup")
 MESH = container(FOR_EVER, "mesh", restartPolicy="Always")
 SHAPES: Mapping[str, Object] = {
@@ -72,10 +72,10 @@ SHAPES: Mapping[str, Object] = {
     "with-all": {"initContainers": [SETUP, MESH], "activeDeadlineSeconds": 150},
 }
 RESTARTS = {
-    f"{program}-{policy.lower()}-{shape}": Life(
-        pod(container(PROGRAMS[program]), restartPolicy=policy, **SHAPES[shape])
+    f"{command}-{policy.lower()}-{shape}": Life(
+        pod(container(COMMANDS[command]), restartPolicy=policy, **SHAPES[shape])
     )
-    for policy, program, shape in product(POLICIES, PROGRAMS, SHAPES)
+    for policy, command, shape in product(POLICIES, COMMANDS, SHAPES)
 }
 
 # What a pod needs -----------------------------------------------------------------------------------------------------

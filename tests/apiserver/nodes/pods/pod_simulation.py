@@ -33,7 +33,7 @@ class Behavior(NamedTuple):
 
 
 class PodSimulation:
-    """Carries out each action at once, unless the Behavior of its container says otherwise.
+    """Runs each action at once, unless the Behavior of its container says otherwise.
 
     done: all actions so far, with their times. killed: containers that did not end in time, with the times of their KILL.
     """
@@ -96,7 +96,7 @@ class PodSimulation:
         self.now_s = until_s
 
     def settle(self) -> None:
-        """Carries out actions until the state machine returns no more at this time."""
+        """Runs actions until the state machine returns no more at this time."""
         for _ in range(1000):
             due = [each for each in self._later if each[0] <= self.now_s]
             self._later = [each for each in self._later if each[0] > self.now_s]
@@ -120,7 +120,7 @@ class PodSimulation:
         self.settle()
 
     def restart_kubelet(self) -> None:
-        """Starts a new state machine from the pod's status and the containers. Call `settle` to carry out its first actions."""
+        """Starts a new state machine from the pod's status and the containers. Call `settle` to run its first actions."""
         self.machine = PodMachine({**self.machine.pod, "status": self.status}, self.now_s)
         self.done = []
         self._show_containers()

@@ -1,4 +1,4 @@
-"""The same pods have the same life on simulated nodes as on nodes that run programs."""
+"""The same pods have the same life on simulated nodes as on nodes that run processes."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ async def play(clock: VirtualClock, directory: Path, lives: Mapping[str, Life]) 
 
 @pytest.mark.parametrize("count", [18, pytest.param(len(RESTARTS), marks=pytest.mark.slow, id="all")])
 def test_pods_live_alike_on_every_node(tmp_path, monkeypatch, count):
-    """count: of the pods in RESTARTS, whose programs start most often."""
+    """count: of the pods in RESTARTS, whose processes start most often."""
     lives = {name: RESTARTS[name] for name in Random(1).sample([*RESTARTS], count)} | OTHERS
     monkeypatch.setattr(events, "BURST", 10_000)  # otherwise the first three exceptions use up the limit
     clock = VirtualClock("manual", 1_700_000_000.0)
@@ -62,5 +62,5 @@ def test_pods_live_alike_on_every_node(tmp_path, monkeypatch, count):
         try:
             differences = runner.run(play(clock, tmp_path, lives))
         except NamespacesRejectedError as rejected:
-            pytest.skip(f"this machine rejects namespaces: {rejected}")
+            pytest.skip(f"the host forbids namespaces: {rejected}")
     assert not differences, "\n".join(differences)

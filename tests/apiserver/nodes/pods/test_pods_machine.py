@@ -32,7 +32,7 @@ NO_BINARY = Behavior(fails=lambda verb, attempt: ActionFailure("", "no such file
 NO_IMAGE = Behavior(fails=lambda verb, attempt: ActionFailure("ErrImagePull", "not found") if verb == "pull" else None)
 
 STATES = [
-    # policy, program, probe, phase, state, ready, restarts
+    # policy, behavior, probe, phase, state, ready, restarts
     ("Always", RUNS, None, "Running", "running", True, 0),
     ("Always", SUCCEEDS, None, "Running", "waiting: CrashLoopBackOff", False, 1),
     ("Always", FAILS, None, "Running", "waiting: CrashLoopBackOff", False, 1),

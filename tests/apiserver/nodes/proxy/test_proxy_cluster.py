@@ -1,4 +1,4 @@
-"""Services of a cluster whose pods run real programs: their DNS names, and rolling updates under load."""
+"""Services of a cluster whose pods run real processes: their DNS names, and rolling updates under load."""
 
 from __future__ import annotations
 

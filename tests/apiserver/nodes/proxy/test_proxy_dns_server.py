@@ -100,7 +100,7 @@ async def test_invalid_names_and_without_a_resolver_other_names_fail(start, name
     assert (await ask(await start(names, list), name)).rcode() == dns.rcode.SERVFAIL
 
 
-async def test_an_external_name_that_refers_to_itself_is_answered(start, names):
+async def test_an_external_name_that_refers_to_itself_gets_a_response(start, names):
     assert (await ask(await start(names, list), f"circle.{ZONE}")).answer
 
 

@@ -1,4 +1,4 @@
-"""Services in the network of a node: load balancing, affinity, DNS and node ports; as root and as an ordinary user."""
+"""Services in the network of a node: load balancing, affinity, DNS and node ports; as root and as an unprivileged user."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ async def test_pods_reach_the_api_server_by_its_dns_name(api, world):
     writer.close()
 
 
-# Ports of this machine ------------------------------------------------------------------------------------------------
+# Ports of the host ------------------------------------------------------------------------------------------------
 
 
 async def ask_here(address: str, port: int) -> str:
@@ -109,7 +109,7 @@ async def ask_here(address: str, port: int) -> str:
 
 
 def node_port() -> list[dict]:
-    """The ports of a Service, with a node port that is free on this machine."""
+    """The ports of a Service, with a node port that is free on the host."""
     for number in random.sample(range(30000, 32768), 100):
         with socket.socket() as probe, suppress(OSError):
             probe.bind(("127.0.0.1", number))
@@ -117,7 +117,7 @@ def node_port() -> list[dict]:
     raise AssertionError("no free port")
 
 
-async def test_node_ports_are_open_on_the_node_and_on_this_machine(world):
+async def test_node_ports_are_open_on_the_node_and_on_the_host(world):
     await world.add_pods("a")
     ports = node_port()
     await world.add_service("web", "a", type="NodePort", ports=ports)
@@ -150,7 +150,7 @@ async def test_an_event_reports_a_node_port_that_is_in_use(world):
 
 
 class NodeWithoutBinaries:
-    """A node that finds no program until `is_complete` is set."""
+    """A node that finds no binary until `is_complete` is set."""
 
     def __init__(self, node: NodeNamespace) -> None:
         self._node = node
@@ -176,7 +176,7 @@ async def test_services_work_as_soon_as_nftables_is_installed(api, clock, node, 
     task = asyncio.create_task(proxy.run())
     async with asyncio.timeout(WAIT_S):
         await incomplete.was_called.wait()
-    await eventually(lambda: "the program `nft` is missing (package nftables)" in caplog.text)
+    await eventually(lambda: "the binary `nft` is missing (package nftables)" in caplog.text)
     incomplete.is_complete = True
     clock.advance(10)
     async with asyncio.timeout(WAIT_S):

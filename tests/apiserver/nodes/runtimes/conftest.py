@@ -1,6 +1,6 @@
-"""Nodes that run programs, as root and as an ordinary user, and pods on them.
+"""Nodes that run processes, as root and as an unprivileged user, and pods on them.
 
-Tests that this machine cannot run are skipped with the reason.
+Tests that the host cannot run are skipped with the reason.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def find_python(user: int) -> str:
         with suppress(OSError, subprocess.CalledProcessError):
             subprocess.run([python, "-c", ""], user=user, group=user, check=True)
             return python
-    pytest.skip("an ordinary user cannot run any Python of this machine")
+    pytest.skip("an ordinary user cannot run any Python on the host")
 
 
 @pytest.fixture(params=["root", "ordinary user"])
@@ -47,7 +47,7 @@ def user(request: pytest.FixtureRequest) -> int:
 
 
 def find_user(name: str) -> int:
-    """The id of "root" or of an "ordinary user". Skips the test if this is not possible."""
+    """The id of "root" or of an "unprivileged user". Skips the test if this is not possible."""
     if name == "root":
         if os.getuid() != 0:
             pytest.skip("these tests do not run as root")
@@ -67,7 +67,7 @@ async def open_node(user: int) -> AsyncIterator[NodeNamespace]:
     try:
         await namespace.start()
     except NamespacesRejectedError as rejected:
-        pytest.skip(f"this machine rejects namespaces: {rejected}")
+        pytest.skip(f"the host forbids namespaces: {rejected}")
     yield namespace
     await namespace.close()
 
@@ -147,7 +147,7 @@ async def pods(node, tmp_path):
 
 
 class CriPods(Pods):
-    """Pods of a CRI runtime. Their image has no programs, so containers mount those of this machine."""
+    """Pods of a CRI runtime. Their image has no binaries, so containers mount those of the host."""
 
     async def open(self, name: str = "web", **config) -> str:
         found = await self.runtime.find_image(IMAGE)

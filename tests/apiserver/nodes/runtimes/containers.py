@@ -24,11 +24,11 @@ from kvcluster.process.loop_thread import LoopThread
 ACCOUNT = "kvcluster-test"
 IMAGE = "app:1"
 MACHINE = [Mount(path, path, read_only=True) for path in ("/usr/bin", "/usr/sbin", "/usr/lib", "/usr/lib64")]
-"""Mounts with the programs of this machine, for containers of the test image, which has none."""
+"""Mounts with the host's binaries, for containers of the test image, which has none."""
 
 
 class UnsupportedError(Exception):
-    """This machine cannot run the tests; the message is the reason."""
+    """The host cannot run the tests; the message is the reason."""
 
 
 def make_account() -> int:
@@ -80,7 +80,7 @@ class SharedContainerd:
             self._thread.run(self.node.start)
         except NamespacesRejectedError as rejected:
             self.close()
-            raise UnsupportedError(f"this machine rejects namespaces: {rejected}") from rejected
+            raise UnsupportedError(f"the host forbids namespaces: {rejected}") from rejected
         try:
             self._thread.run(self.containerd.start)
         except BaseException:
@@ -106,13 +106,13 @@ class SharedContainerd:
 
 
 def write_busybox(file: Path, name: str, command: Sequence[str] = ()) -> None:
-    """Writes an image that contains busybox, and links for the programs that the tests use."""
+    """Writes an image that contains busybox, and links for the commands that the tests use."""
     layer, busybox = io.BytesIO(), find_busybox()
     assert busybox is not None
     with tarfile.open(fileobj=layer, mode="w") as files:
         files.add(busybox, "bin/busybox")
-        for program in ("sh", "cat", "env", "grep", "hostname", "httpd", "mkdir", "mkfifo", "sleep", "tar", "tty"):
-            link = tarfile.TarInfo(f"bin/{program}")
+        for applet in ("sh", "cat", "env", "grep", "hostname", "httpd", "mkdir", "mkfifo", "sleep", "tar", "tty"):
+            link = tarfile.TarInfo(f"bin/{applet}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             files.addfile(link)
     write_archive(file, name, layer.getvalue(), command)

@@ -1,4 +1,4 @@
-"""Pods as plain processes, on machines that reject namespaces."""
+"""Pods as plain processes, on hosts that forbid namespaces."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ async def node():
     await node.close()
 
 
-async def test_a_program_runs_and_ends(pods):
+async def test_a_workload_runs_and_ends(pods):
     await pods.open()
     container = await pods.end(await pods.start("sh", "-c", "echo out; echo err >&2; exit 7"))
     assert container.exit_code == 7
     assert sorted(pods.log()) == ["stderr F err", "stdout F out"]
     with pytest.raises(RuntimeFailure, match="executable file not found"):
-        await pods.start("no-such-program")
+        await pods.start("no-such-binary")
 
 
 async def test_daemons_that_ignore_term_are_killed(pods):
@@ -77,7 +77,7 @@ async def test_two_pods_can_use_the_same_port(pods):
         writer.close()
 
 
-async def test_programs_change_only_their_volumes_and_temporary_files(pods, tmp_path):
+async def test_workloads_change_only_their_volumes_and_temporary_files(pods, tmp_path):
     for name in ("home", "data", "config"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "letter").write_text("important")
@@ -96,8 +96,8 @@ async def test_programs_change_only_their_volumes_and_temporary_files(pods, tmp_
     assert left == ["config/letter: important", "data/new: new\n", "home/letter: important"]
 
 
-async def test_links_in_volumes_lead_neither_programs_nor_volumes_to_files_of_the_user(pods, tmp_path):
-    """Containers make such links while others are started."""
+async def test_links_in_volumes_lead_neither_workloads_nor_volumes_to_files_of_the_user(pods, tmp_path):
+    """Containers make such symlinks while others are started."""
     (tmp_path / "home").mkdir()
     (tmp_path / "data").mkdir()
     (tmp_path / "data/link").symlink_to(tmp_path / "home")
@@ -109,7 +109,7 @@ async def test_links_in_volumes_lead_neither_programs_nor_volumes_to_files_of_th
     assert list((tmp_path / "home").iterdir()) == []
 
 
-async def test_programs_read_private_files_only_in_volumes_without_namespaces(pods, tmp_path):
+async def test_workloads_read_private_files_only_in_volumes_without_namespaces(pods, tmp_path):
     write_private_file(tmp_path / "kubeconfig", "secret")
     (tmp_path / "link").symlink_to("kubeconfig")
     (tmp_path / "letter").write_text("readable\n")
@@ -139,7 +139,7 @@ for leaves in (False, True):  # the connection to a child
 """
 
 
-async def test_programs_cannot_use_the_unix_sockets_of_a_cluster(pods, tmp_path):
+async def test_workloads_cannot_use_the_unix_sockets_of_a_cluster(pods, tmp_path):
     """Who reaches the store controls everything."""
     async with AsyncCluster(members=1) as store:
         url = await store.listen(path=str(tmp_path / "store.sock"))
@@ -151,7 +151,7 @@ async def test_programs_cannot_use_the_unix_sockets_of_a_cluster(pods, tmp_path)
 
 
 async def test_a_volume_that_cannot_hide_a_directory_of_the_user_is_rejected(pods, tmp_path):
-    """Otherwise, the program would write to the user's directory instead."""
+    """Otherwise, the workload would write to the user's directory instead."""
     for name in ("project/node_modules", "empty"):
         (tmp_path / name).mkdir(parents=True)
     volumes = [Mount(str(tmp_path / "project"), "/app"), Mount(str(tmp_path / "empty"), "/app/node_modules")]
@@ -168,7 +168,7 @@ async def test_temporary_files_end_with_their_container(pods):
     assert not os.access(directory, os.F_OK)
 
 
-async def test_programs_reach_no_terminals_and_devices_of_the_user(pods):
+async def test_workloads_reach_no_terminals_and_devices_of_the_user(pods):
     terminal, of_user = os.openpty()
     await pods.open()
     reach = f"echo typed > {os.ttyname(of_user)}; mknod $TMPDIR/disk b 7 0; ls $TMPDIR; echo done"
@@ -180,13 +180,13 @@ async def test_programs_reach_no_terminals_and_devices_of_the_user(pods):
     os.close(of_user)
 
 
-async def test_a_program_can_open_its_own_terminal(pods):
+async def test_a_workload_can_open_its_own_terminal(pods):
     await pods.open()
     assert await pods.output("sh", "-c", "echo hello > $(tty); echo there > /dev/tty", tty=True) == ["hello", "there"]
 
 
 @pytest.mark.skipif(not kernel.can_restrict_signals(), reason="needs Linux 6.12 with Landlock")
-async def test_programs_end_only_their_own_processes(pods):
+async def test_workloads_end_only_their_own_processes(pods):
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
     await pods.open()
     end = f"sleep 1000 & kill $! && wait $!; echo $?; kill -9 {other.pid} || echo rejected"
@@ -233,8 +233,8 @@ own.kill()
 """
 
 
-async def test_programs_change_the_limits_and_priorities_only_of_their_own_processes(pods):
-    """A limit of CPU time would end any other program of the user."""
+async def test_workloads_change_the_limits_and_priorities_only_of_their_own_processes(pods):
+    """A limit of CPU time would end any other workload of the user."""
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
     await pods.open()
     lines = await pods.output("python3", "-S", "-c", CHANGE_OTHERS, str(other.pid))
@@ -261,10 +261,10 @@ asyncio.run(main())
 """
 
 
-def test_no_program_runs_that_could_change_others():
+def test_no_workload_runs_that_could_change_others():
     """The kernel asks only one process about system calls: here, that of the container in which the node runs."""
     ended = subprocess.run([sys.executable, "-c", HANDLED_BY_ANOTHER], capture_output=True, text=True, timeout=WAIT_S)
-    assert "cannot keep it from changing other programs: Device or resource busy" in ended.stdout, ended.stderr
+    assert "cannot keep it from changing other processes: Device or resource busy" in ended.stdout, ended.stderr
 
 
 async def test_exec_has_the_variables_of_the_container(pods):

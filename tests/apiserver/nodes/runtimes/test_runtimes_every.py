@@ -83,7 +83,7 @@ def key_of_session():
     """A key of the session in which the nodes were started, such as a Kerberos ticket."""
     exec(KEYS, calls := {})
     if (key := calls["add"](b"ticket")) < 0:
-        pytest.skip("this machine rejects keys")
+        pytest.skip("the host forbids keys")
     yield
     assert calls["has"](b"ticket")
     calls["revoke"](key)
@@ -226,7 +226,7 @@ for path in ("/proc/sys", "/proc/irq", "/proc/bus"):
 
 
 async def test_a_container_cannot_change_the_settings_of_the_kernel(pods):
-    """They belong to the whole machine."""
+    """They belong to the whole host."""
     await pods.open()
     lines = await pods.output("python3", "-S", "-c", SHOW_PROTECTION)
     assert lines == [f"{path} is read-only" for path in ("/proc/sys", "/proc/irq", "/proc/bus")]
@@ -304,7 +304,7 @@ while True:
 
 
 async def test_the_address_decides_to_which_pod_a_host_port_leads(pods):
-    """127.0.0.1 is that of this machine and of the node. Pods reach the node at its own address."""
+    """127.0.0.1 is that of the host and of the node. Pods reach the node at its own address."""
     (port,) = free_ports(1)
     for name, address in (("local", "127.0.0.1"), ("node", "10.244.0.1")):
         await pods.open(name, ports=[PortMapping(80, port, host_ip=address)])
@@ -325,12 +325,12 @@ async def test_the_address_decides_to_which_pod_a_host_port_leads(pods):
 @pytest.mark.parametrize(
     ("command", "message"),
     [
-        ("no-such-program", "executable file not found in $PATH"),
+        ("no-such-binary", "executable file not found in $PATH"),
         ("/no/such/file", "no such file or directory"),
         ("/usr/lib/os-release", "permission denied"),
     ],
 )
-async def test_a_program_that_cannot_start_is_reported(pods, command, message):
+async def test_a_workload_that_cannot_start_is_reported(pods, command, message):
     await pods.open()
     with pytest.raises(RuntimeFailure) as failure:
         await pods.start(command)
@@ -356,8 +356,8 @@ async def test_a_stopped_container_can_end_by_itself(pods):
     assert pods.log() == ["stdout F ready", "stdout F bye"]
 
 
-async def test_all_processes_of_a_program_that_ignores_term_are_killed(pods):
-    """The log is complete only when every process that could write to it has ended."""
+async def test_all_processes_of_a_workload_that_ignores_term_are_killed(pods):
+    """The log is complete only when every process that could write to it has exited."""
     await pods.open()
     container = await pods.start(*IGNORES_TERM)
     await pods.ready(container)
@@ -377,7 +377,7 @@ async def test_removing_a_sandbox_removes_its_containers(pods):
     assert (await pods.runtime.list_sandboxes(), await pods.runtime.list_containers()) == ([], [])
 
 
-async def test_pods_can_be_killed_before_other_programs_of_the_machine(pods):
+async def test_pods_can_be_killed_before_other_host_processes(pods):
     await pods.open()
     assert await pods.output("cat", "/proc/self/oom_score_adj", oom_score=700) == ["700"]
 
@@ -394,21 +394,21 @@ async def test_the_usage_is_that_of_the_container(pods):
 
 async def test_a_container_that_exceeds_its_memory_limit_is_killed(pods):
     await pods.open()
-    program = "x = b'1' * (%d << 20); print('ready', flush=True); input()"
+    script = "x = b'1' * (%d << 20); print('ready', flush=True); input()"
     limits = Limits(memory_bytes=64 << 20)
-    small = await pods.start("python3", "-S", "-c", program % 32, name="small", limits=limits, stdin=True)
-    ended = await pods.end(await pods.start("python3", "-S", "-c", program % 96, limits=limits, stdin=True))
+    small = await pods.start("python3", "-S", "-c", script % 32, name="small", limits=limits, stdin=True)
+    ended = await pods.end(await pods.start("python3", "-S", "-c", script % 96, limits=limits, stdin=True))
     assert (ended.exit_code, ended.reason) == (137, "OOMKilled")
     assert small in await pods.runtime.stats()
 
 
 async def test_the_largest_container_is_killed_if_the_pod_exceeds_its_memory_limit(pods):
     await pods.open()
-    program = "x = b'1' * (%d << 20); print('ready', flush=True); input()"
+    script = "x = b'1' * (%d << 20); print('ready', flush=True); input()"
     limits = Limits(memory_bytes=128 << 20, pod_memory_bytes=128 << 20)
-    small = await pods.start("python3", "-S", "-c", program % 48, name="small", limits=limits, stdin=True)
+    small = await pods.start("python3", "-S", "-c", script % 48, name="small", limits=limits, stdin=True)
     await pods.ready(small, name="small")
-    large = await pods.start("python3", "-S", "-c", program % 96, name="large", limits=limits, stdin=True)
+    large = await pods.start("python3", "-S", "-c", script % 96, name="large", limits=limits, stdin=True)
     assert (await pods.end(large)).reason == "OOMKilled"
     assert small in await pods.runtime.stats()
 
@@ -422,8 +422,8 @@ async def test_a_container_can_have_less_cpu_time_than_the_kernel_can_limit(pods
 
 async def test_limits_can_change_while_a_container_runs(pods):
     await pods.open()
-    program = "print('ready', flush=True); input(); x = b'1' * (96 << 20); input()"
-    container = await pods.start("python3", "-S", "-c", program, stdin=True)
+    script = "print('ready', flush=True); input(); x = b'1' * (96 << 20); input()"
+    container = await pods.start("python3", "-S", "-c", script, stdin=True)
     await pods.ready(container)
     await pods.runtime.resize_container(container, Limits(memory_bytes=64 << 20))
     attached = await pods.runtime.attach(container)
@@ -541,7 +541,7 @@ async def test_attach_connects_to_the_streams_of_a_container(pods):
 
 @pytest.mark.parametrize("tty", [False, True], ids=["pipe", "terminal"])
 async def test_input_arrives_although_the_client_detaches_at_once(pods, tty):
-    """The program goes on, and hears the next client."""
+    """The process goes on, and hears the next client."""
     await pods.open()
     script = "while read line; do echo heard $line; done"
     container = await pods.start("sh", "-c", script, stdin=True, tty=tty, stdin_once=tty)
@@ -554,8 +554,8 @@ async def test_input_arrives_although_the_client_detaches_at_once(pods, tty):
         await pods.ready(container, f"heard {number}")
 
 
-async def test_a_program_can_open_terminals(pods):
+async def test_a_workload_can_open_terminals(pods):
     """As tmux, ssh and script do."""
     await pods.open()
-    program = "import os; open(os.ttyname(os.openpty()[1])); print('opened')"
-    assert await pods.output("python3", "-S", "-c", program) == ["opened"]
+    script = "import os; open(os.ttyname(os.openpty()[1])); print('opened')"
+    assert await pods.output("python3", "-S", "-c", script) == ["opened"]

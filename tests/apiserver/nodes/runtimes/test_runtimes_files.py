@@ -1,4 +1,4 @@
-"""Programs in pods do not change the files of their user, whatever is mounted on the machine."""
+"""Workloads in pods do not change the files of their user, whatever is mounted on the host."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ FILES = 'find -L /opt /srv -type f | sort | while read -r file; do echo "$file: 
 
 
 class Machine:
-    """A mount namespace that takes the part of the machine, with mounts of all kinds in /opt.
+    """A mount namespace that takes the part of the host, with mounts of all kinds in /opt.
 
     They are not in /home, because this project and its Python may be there.
     """
@@ -64,7 +64,7 @@ class Machine:
             self.enter += ["--user", "--preserve-credentials"]
         assert self._holder.stdout is not None and self._holder.stderr is not None
         if self._holder.stdout.readline() != "ready\n":
-            pytest.skip(f"this machine rejects mounts: {self._holder.stderr.read()}")
+            pytest.skip(f"the host forbids mounts: {self._holder.stderr.read()}")
 
     def run(self, script: str) -> list[str]:
         command = [*self.enter, "sh", "-c", script]
@@ -106,12 +106,12 @@ async def started(node: NodeOfMachine) -> AsyncIterator[NodeOfMachine]:
     try:
         await node.start()
     except NamespacesRejectedError as rejected:
-        pytest.skip(f"this machine rejects namespaces: {rejected}")
+        pytest.skip(f"the host forbids namespaces: {rejected}")
     yield node
     await node.close()
 
 
-async def test_programs_see_all_files_and_change_none(machine: Machine, pods: Pods):
+async def test_workloads_see_all_files_and_change_none(machine: Machine, pods: Pods):
     before = machine.run(FILES)
     assert len(before) > 20
     await pods.open()
@@ -136,7 +136,7 @@ def home(machine: Machine, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
     return path
 
 
-async def test_programs_can_write_to_a_layer_above_the_home_directory(home: str, pods: Pods, machine: Machine):
+async def test_workloads_can_write_to_a_layer_above_the_home_directory(home: str, pods: Pods, machine: Machine):
     await pods.open()
     assert await pods.output("sh", "-c", "echo text > $HOME/file; mkdir $HOME/directory; ls $HOME") == [
         "file",
@@ -173,8 +173,8 @@ for directory in ("/opt/one", "/opt/plain", "/srv/directory", "/volume"):
 """
 
 
-async def test_programs_reach_the_sockets_and_pipes_of_the_user_only_in_volumes(machine: Machine, pods: Pods):
-    """Programs behind them can change files, such as a terminal multiplexer or a desktop's D-Bus."""
+async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes(machine: Machine, pods: Pods):
+    """Workloads behind them can change files, such as a terminal multiplexer or a desktop's D-Bus."""
     machine.run("rm /opt/one/socket")
     listen = [*machine.enter, "python3", "-c", LISTEN]
     listening = await asyncio.create_subprocess_exec(*listen, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -191,7 +191,7 @@ cat /volume/secret
 """
 
 
-async def test_programs_read_private_files_only_in_volumes(machine: Machine, pods: Pods, monkeypatch, tmp_path: Path):
+async def test_workloads_read_private_files_only_in_volumes(machine: Machine, pods: Pods, monkeypatch, tmp_path: Path):
     """Such as kubeconfigs, with which they could create pods that change everything."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     for path in ("plain/secret", "plain/secret-later", "plain/directory", "one/secret", "one/directory"):
@@ -224,7 +224,7 @@ async def test_volumes_can_be_below_directories_with_other_mounts(machine: Machi
     assert lines == ["from the volume"] * len(paths) + ["important"] * 2
 
 
-async def test_programs_see_what_the_machine_mounts_and_unmounts(machine: Machine, pods: Pods, node: NodeNamespace):
+async def test_workloads_see_what_the_machine_mounts_and_unmounts(machine: Machine, pods: Pods, node: NodeNamespace):
     """An unmounted file system must not stay in use: a memory stick would not be written before the cluster ends."""
     await pods.open()
     container = await pods.start("sleep", "infinity", mounts=[Mount("/opt", "/data"), Mount("/opt", "/kept", True)])
@@ -255,12 +255,12 @@ time.sleep(1000)
 
 
 @pytest.mark.parametrize("shares_processes", [False, True])
-async def test_a_program_that_writes_to_a_new_mount_before_it_is_protected_is_killed(
+async def test_a_workload_that_writes_to_a_new_mount_before_it_is_protected_is_killed(
     machine: Machine, pods: Pods, node: NodeOfMachine, shares_processes: bool
 ):
     await pods.open(shares_processes=shares_processes)
     writer = await pods.start("sh", "-c", 'python3 -S -c "$0" & wait', WRITE)
-    node.signal_keeper(signal.SIGSTOP)  # so that the program is faster
+    node.signal_keeper(signal.SIGSTOP)  # so that the workload is faster
     machine.run("mkdir /opt/one/stick; mount -t tmpfs -o mode=777 stick /opt/one/stick")
     await pods.ready(writer)
     node.signal_keeper(signal.SIGCONT)
@@ -269,8 +269,8 @@ async def test_a_program_that_writes_to_a_new_mount_before_it_is_protected_is_ki
         await pods.changed()  # all processes of the pod end with the first one
 
 
-async def test_a_program_that_nobody_may_read_does_not_end_the_others(machine: Machine, pods: Pods, user: int):
-    """The kernel protects its namespaces from ordinary users, so a new mount could not be made read-only there."""
+async def test_a_workload_that_nobody_may_read_does_not_end_the_others(machine: Machine, pods: Pods, user: int):
+    """The kernel protects its namespaces from unprivileged users, so a new mount could not be made read-only there."""
     machine.run("cp /bin/sleep /opt/itself/sleep; chown 0:0 /opt/itself/sleep; chmod 711 /opt/itself/sleep")
     await pods.open()
     other = await pods.start("sleep", "infinity", security=Security(user=1000))
@@ -282,7 +282,7 @@ async def test_a_program_that_nobody_may_read_does_not_end_the_others(machine: M
 
 
 async def test_a_node_for_images_releases_what_the_machine_unmounts():
-    """It has a mount namespace of its own, with copies of the machine's mounts."""
+    """It has a mount namespace of its own, with copies of the host's mounts."""
     machine = Machine(find_user("root"))
     async with started(NodeOfMachine(machine, runs_images=True)) as node:
         assert b"/opt/one/nas" in await node.run("cat", "/proc/self/mountinfo")
@@ -318,7 +318,7 @@ def test_files_are_protected_without_overlays_and_new_system_calls(machine: Mach
     command = [*machine.enter, "unshare", "--map-root-user", "--mount", "--pid", "--fork", "--mount-proc"]
     ended = subprocess.run([*command, sys.executable, "-c", OLD_KERNEL], capture_output=True, text=True)
     if "unshare failed" in ended.stderr:
-        pytest.skip(f"this machine rejects namespaces: {ended.stderr[-200:]}")
+        pytest.skip(f"the host forbids namespaces: {ended.stderr[-200:]}")
     lines = ended.stdout.splitlines()
     assert (lines[:1], lines[-1:]) == (["important"], ["can write /tmp/new"]), ended.stderr
     assert len(lines) == 6 and all("Read-only file system" in line for line in lines[1:-1]), lines
@@ -351,7 +351,7 @@ def test_a_file_system_cannot_be_unmounted_while_it_is_a_volume(tmp_path: Path):
     command = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"])]
     ended = subprocess.run([*command, sys.executable, "-c", UNMOUNT, tmp_path], capture_output=True, text=True)
     if "NamespacesRejectedError" in ended.stderr or "unshare failed" in ended.stderr:
-        pytest.skip(f"this machine rejects namespaces: {ended.stderr[-200:]}")
+        pytest.skip(f"the host forbids namespaces: {ended.stderr[-200:]}")
     assert "target is busy" in ended.stdout and ended.returncode == 0, ended.stderr
 
 

@@ -1,4 +1,4 @@
-"""All programs of a node end with the process that has started it, even if that is killed."""
+"""All processes of a node end with the process that has started it, even if that is killed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.processes import run_process
 OWNER = """
 import asyncio, signal
 from apiserver.nodes.runtimes.node_network import {node}, ProcessSpec, StdioFds
-signal.signal(signal.SIGHUP, signal.SIG_DFL)  # nohup, which may run these tests, makes all programs ignore it
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # nohup, which may run these tests, makes all processes ignore it
 async def main():
     node = {node}()
     await node.start()
@@ -28,14 +28,14 @@ asyncio.run(main())
 
 @pytest.mark.parametrize("node", ["NodeNamespace", "BareNode"])
 @pytest.mark.parametrize("end", ["kill -9", "its terminal is closed"])
-def test_programs_end_with_their_node(node: str, end: str):
-    """All programs have inherited a pipe, which reaches its end when none of them is left."""
+def test_workloads_end_with_their_node(node: str, end: str):
+    """All processes have inherited a pipe, which reaches its end when none of them is left."""
     command = [sys.executable, "-c", OWNER.format(node=node)]
     with run_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True) as owner:
         if owner.stdout.readline() != b"ready\n":
             rejection = owner.stderr.read().decode()
             assert "NamespacesRejectedError" in rejection, rejection
-            pytest.skip(f"this machine rejects namespaces: {rejection[-200:]}")
+            pytest.skip(f"the host forbids namespaces: {rejection[-200:]}")
         if end == "kill -9":
             os.kill(owner.pid, signal.SIGKILL)
         else:

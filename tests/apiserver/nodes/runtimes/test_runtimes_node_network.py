@@ -1,4 +1,4 @@
-"""The network of a node in its own namespaces: addresses of pods, sockets, connections to the outside, and programs."""
+"""The network of a node in its own namespaces: addresses of pods, sockets, connections to the outside, and processes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ connection.sendall(socket.gethostname().encode() + b" sees " + peer[0].encode())
 
 
 class Processes:
-    """Starts programs on the node. `start` returns the program and a reader of its output."""
+    """Starts processes on the node. `start` returns the process and a reader of its output."""
 
     def __init__(self, node: NodeNamespace) -> None:
         self._node = node
@@ -136,17 +136,17 @@ def send(*numbers_and_flags):
     ip = add_checksum(struct.pack("!BBHHHBBH4s4s", 0x45, 0, 20 + len(tcp), 1, 0, 64, 6, 0, own, bytes(4)), 10)
     packets.send(bytes.fromhex(gateway.replace(":", "")) + packets.getsockname()[4] + b"\\x08\\0" + ip + tcp)
 send(1, 0, 2)
-answer = b""
-while answer[36:38] != struct.pack("!H", 40000):
-    answer = packets.recv(2000)
-send(2, struct.unpack("!I", answer[38:42])[0] + 1, 16)
+reply = b""
+while reply[36:38] != struct.pack("!H", 40000):
+    reply = packets.recv(2000)
+send(2, struct.unpack("!I", reply[38:42])[0] + 1, 16)
 socket.create_connection(("198.51.100.7", 443))
 """
 
 
 @needs_nft
-async def test_packets_of_pods_do_not_reach_programs_of_this_machine(node, processes):
-    """For the kernel, 0.0.0.0 is this machine, so a pod would reach everything that listens on 127.0.0.1."""
+async def test_packets_of_pods_do_not_reach_host_processes(node, processes):
+    """For the kernel, 0.0.0.0 is the host, so a pod would reach everything that listens on 127.0.0.1."""
     targets: asyncio.Queue[str] = asyncio.Queue()
 
     async def connect(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -181,7 +181,7 @@ async def test_commands_run_in_the_node(node):
         await node.run("sh", "-c", "echo why >&2; exit 3")
     assert (failure.value.returncode, failure.value.stderr) == (3, b"why\n")
     with pytest.raises(FileNotFoundError):
-        await node.run("no-such-program")
+        await node.run("no-such-binary")
 
 
 async def test_the_address_of_a_removed_pod_is_reused(node):
@@ -215,7 +215,7 @@ async def test_nftables_can_redirect_connections_to_pods(node, processes):
     writer.close()
 
 
-async def test_closing_the_node_ends_all_programs(node, processes):
+async def test_closing_the_node_ends_all_workloads(node, processes):
     await node.add_pod("a", "a")
     ignoring, output = await processes.start(
         "sh", "-c", "trap '' TERM; sleep 1000 & echo ready; wait", pod="a", volumes=[]
@@ -230,7 +230,7 @@ async def test_closing_the_node_ends_all_programs(node, processes):
         node.new_socket(socket.SOCK_DGRAM)
 
 
-async def test_programs_of_the_node_can_use_an_http_proxy(node, processes):
+async def test_workloads_of_the_node_can_use_an_http_proxy(node, processes):
     """containerd reaches registries through it: with a tunnel for https, with the request itself for http.
 
     Host names are resolved outside of the node.
@@ -253,7 +253,7 @@ print(build_opener(ProxyHandler({{"http": "{proxy}"}})).open("http://registry.te
     _, output = await processes.start("python3", "-S", "-c", read)
     assert await output.read() == b"hello\n"
     port = int(proxy.rpartition(":")[2])
-    with pytest.raises(ConnectionRefusedError):  # as for pods, which would reach all programs of this machine
+    with pytest.raises(ConnectionRefusedError):  # as for pods, which would reach all host processes
         await node.connect(node.address, port)
     reader, writer = await node.connect("127.0.0.1", port)
     writer.write(b"CONNECT registry.test:443 HTTP/1.1\r\n\r\n")

@@ -1,4 +1,4 @@
-"""The runtime for programs of this machine: what it does beyond what all runtimes do (test_runtimes_every.py)."""
+"""The runtime for host processes: what it does beyond what all runtimes do (test_runtimes_every.py)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.waiting import WAIT_S
 
 
 async def test_volumes_in_memory_end_with_their_directory_and_hide_nothing_from_other_pods(pods, node, user, shared):
-    """Other mounts of the machine would make the files beside them read-only."""
+    """Other mounts of the host would make the files beside them read-only."""
     (shared / "cache").mkdir()
     await node.mount_memory(str(shared / "cache"), "size=1m")
     (shared / "file").write_text("old")
@@ -46,7 +46,7 @@ async def test_a_read_only_root_leaves_volumes_writable(pods, shared):
 
 
 async def test_root_can_give_files_to_any_user(pods, user):
-    """As `tar` does, with which kubectl copies files into pods. Pods of an ordinary user have one user, who keeps them."""
+    """As `tar` does, with which kubectl copies files into pods. Pods of an unprivileged user have one user, who keeps them."""
     await pods.open()
     script = """
         cd /tmp; echo text > file; mkdir copy
@@ -61,7 +61,7 @@ async def test_root_can_give_files_to_any_user(pods, user):
 
 
 async def test_pods_of_several_nodes_can_use_the_same_host_port(node, tmp_path):
-    """As those of a DaemonSet do. On this machine, the port leads to the first one."""
+    """As those of a DaemonSet do. On the host, the port leads to the first one."""
     (port,) = free_ports(1)
     async with AsyncExitStack() as stack:
         places = []
@@ -102,8 +102,8 @@ async def test_memory_that_processes_share_is_counted_once(pods, node):
     await pods.open()
     fork = "import os; x = b'1' * (64 << 20); [os.fork() or os.read(0, 1) for _ in '123']; print('ready', flush=True); input()"
     await pods.ready(await pods.start("python3", "-S", "-c", fork, stdin=True))
-    ((program, (_, used_bytes)),) = (await node.read_usage()).items()
-    assert 64 << 20 < await node.read_own_memory(program) < 128 << 20 < used_bytes
+    ((pid, (_, used_bytes)),) = (await node.read_usage()).items()
+    assert 64 << 20 < await node.read_own_memory(pid) < 128 << 20 < used_bytes
 
 
 async def test_files_that_a_container_writes_count_as_its_memory(pods):
@@ -152,12 +152,12 @@ async def test_containers_have_the_time_of_the_cluster(node, tmp_path):
     await runtime.close()
 
 
-async def test_the_error_for_a_missing_program_names_its_image(node, tmp_path):
+async def test_the_error_for_a_missing_binary_names_its_image(node, tmp_path):
     runtime = ProcessRuntime(node, images={"db": KnownImage(["no-such-db", "--fast"])})
     pods = Pods(runtime, tmp_path)
     pods.image = "db:16"
     await pods.open()
-    with pytest.raises(RuntimeFailure, match='"no-such-db": .*the image "db:16" is only a name: install its program'):
+    with pytest.raises(RuntimeFailure, match='"no-such-db": .*the image "db:16" is only a name: install its binary'):
         await pods.start()
     await runtime.close()
 
@@ -187,7 +187,7 @@ async def test_a_container_can_be_removed_while_it_starts(pods, node):
         sandbox = await pods.open(f"pod-{turns}")
         starting = asyncio.create_task(pods.start(*IGNORES_TERM))
         for _ in range(turns):
-            await node.read_usage()  # returns when the node has carried out the earlier requests
+            await node.read_usage()  # returns when the node has run the earlier requests
         starting.cancel()
         await pods.runtime.remove_sandbox(sandbox)
     assert await node.read_usage() == {}

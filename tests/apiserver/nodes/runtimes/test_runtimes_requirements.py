@@ -1,4 +1,4 @@
-"""Programs that are missing on this machine are reported at once, with their packages, before anything starts."""
+"""Binaries that are missing on the host are reported at once, with their packages, before anything starts."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from apiserver.nodes.runtimes.node_network import BareNode, open_node
 from apiserver.nodes.runtimes.sandbox import kernel
 
 LOADED, INTERPRETER = 1, 3
-"""Kinds of a program's segments. The second one names a dynamic linker."""
+"""Kinds of a binary's segments. The second one names a dynamic linker."""
 BINARIES = ("unshare", "nft", "containerd", "ctr", "containerd-shim-runc-v2", "runc", "newuidmap", "newgidmap")
 
 
 def write_binary(file: Path, *segments: int) -> None:
-    """Writes the beginning of a program for 64-bit machines."""
+    """Writes the beginning of a binary for 64-bit machines."""
     head = b"\x7fELF\2\1\1".ljust(16, b"\0")
     numbers = struct.pack("<HHIQQQIHHHHHH", 2, 62, 1, 0, 64, 0, 0, 64, 56, len(segments), 0, 0, 0)
     file.write_bytes(head + numbers + b"".join(struct.pack("<I52x", kind) for kind in segments))
@@ -27,7 +27,7 @@ def write_binary(file: Path, *segments: int) -> None:
 
 
 def missing(directory: Path) -> str:
-    """The packages that containers need, if all programs and network plugins of this machine are in this directory."""
+    """The packages that containers need, if all binaries and network plugins of the host are in this directory."""
     return " ".join(requirements.missing_packages("cri", str(directory), [str(directory)]))
 
 
@@ -62,13 +62,13 @@ def test_a_cluster_names_the_missing_packages_before_it_starts(binaries):
         LocalCluster(nodes=1, runtime="cri")
 
 
-def test_programs_of_this_machine_are_recognized():
+def test_host_binaries_are_recognized():
     shell = shutil.which("sh")
     assert shell is not None and not requirements.is_static(Path(shell))
     assert not requirements.is_static(Path(__file__))
 
 
-def test_a_machine_that_cannot_protect_its_files_runs_no_programs_as_pods(binaries, monkeypatch):
+def test_a_machine_that_cannot_protect_its_files_rejects_the_process_runtime(binaries, monkeypatch):
     monkeypatch.setattr(kernel, "can_restrict_writing", lambda: False)
     (binaries / "unshare").write_text("#!/bin/sh\nexit 1\n")
     (binaries / "unshare").chmod(0o755)
@@ -76,7 +76,7 @@ def test_a_machine_that_cannot_protect_its_files_runs_no_programs_as_pods(binari
         LocalCluster(nodes=1, runtime="process")
 
 
-async def test_programs_run_as_pods_without_nftables_but_have_no_services(binaries, monkeypatch):
+async def test_processes_run_as_pods_without_nftables_but_have_no_services(binaries, monkeypatch):
     monkeypatch.setattr(requirements, "SYSTEM_DIRS", "")
     (binaries / "unshare").symlink_to("/usr/bin/unshare")
     node = await open_node()

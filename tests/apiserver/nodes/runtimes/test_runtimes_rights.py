@@ -68,7 +68,7 @@ async def test_a_group_can_be_given_without_a_user(pods):
 
 
 async def test_files_of_all_users_of_a_container_are_removed(pods, shared):
-    """An ordinary user could not do this: to the machine, they belong to others."""
+    """An unprivileged user could not do this: to the host, they belong to others."""
     (shared / "data").mkdir()
     (shared / "data").chmod(0o777)
     await pods.open()

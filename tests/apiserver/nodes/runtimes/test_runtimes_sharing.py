@@ -32,9 +32,9 @@ for what, reach in {
     "an abstract socket": lambda: connect(socket.AF_UNIX, chr(0) + name),
     "a port of 127.0.0.1": lambda: connect(socket.AF_INET, ("127.0.0.1", int(port))),
     "System V memory": find_memory,
-    "variables of another program": lambda: open(f"/proc/{process}/environ").read(),
-    "memory of another program": lambda: open(f"/proc/{process}/mem", "r+b"),
-    "another program, as its debugger": trace,
+    "variables of another process": lambda: open(f"/proc/{process}/environ").read(),
+    "memory of another process": lambda: open(f"/proc/{process}/mem", "r+b"),
+    "another process, as its debugger": trace,
 }.items():
     try:
         reach()
@@ -78,13 +78,13 @@ def memory():
 
 @pytest.fixture
 def file(tmp_path: Path):
-    """An open file, beside a pipe that somebody reads."""
+    """An open file, beside a pipe that another client reads."""
     os.mkfifo(tmp_path / "pipe")
     with open(os.open(tmp_path / "pipe", os.O_RDWR)), open(tmp_path / "file", "w") as file:
         yield file
 
 
-async def test_programs_reach_only_what_the_documentation_names(pods, kind, memory, file, tmp_path: Path):
+async def test_workloads_reach_only_what_the_documentation_names(pods, kind, memory, file, tmp_path: Path):
     name = f"kvcluster-test-{os.getpid()}"
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
     with socket.socket(socket.AF_UNIX) as abstract, socket.create_server(("127.0.0.1", 0)) as server:

@@ -1,4 +1,4 @@
-"""Terminals and pipes of programs, with the event loops of asyncio and uvloop."""
+"""Terminals and pipes of processes, with the event loops of asyncio and uvloop."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.processes import run_process
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_programs_can_use_a_terminal(new_loop):
+def test_workloads_can_use_a_terminal(new_loop):
     async def talk() -> None:
         ends = Ends(terminal=True, stdin=True)
-        program = await ends.open()
+        child = await ends.open()
         readers = ends.attach()
-        terminal = send_terminal(program.stdin)
+        terminal = send_terminal(child.stdin)
         ends.take_terminal()
         os.write(terminal, b"name?\n")
         assert await readers.stdout.readline() == b"name?\r\n"
@@ -38,7 +38,7 @@ def test_programs_can_use_a_terminal(new_loop):
         runner.run(talk())
 
 
-async def test_a_program_that_is_killed_before_it_has_its_terminal_stops_nothing():
+async def test_a_workload_that_is_killed_before_it_has_its_terminal_stops_nothing():
     """Such as a command of `kubectl exec -it`, when the container ends at this moment."""
     ends = Ends(terminal=True, stdin=True)
     await ends.open()
@@ -57,22 +57,22 @@ async def main():
     await node.add_pod("a", "a")
     script = "echo /proc/self/fd/*; (: < /dev/tty) 2> /dev/null && echo can open the terminal"
     null, output = os.open(os.devnull, os.O_RDWR), os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
-    program = ProcessSpec(["sh", "-c", script], dict(os.environ), volumes=[])
-    await (await node.start_process(program, StdioFds(null, output, null), pod="a")).ended
+    spec = ProcessSpec(["sh", "-c", script], dict(os.environ), volumes=[])
+    await (await node.start_process(spec, StdioFds(null, output, null), pod="a")).ended
     await node.close()
 uvloop.run(main())
 """
 
 
 @pytest.mark.parametrize("node", ["NodeNamespace", "BareNode"])
-def test_programs_do_not_inherit_the_terminal_of_the_cluster(node, tmp_path):
+def test_workloads_do_not_inherit_the_terminal_of_the_cluster(node, tmp_path):
     """The event loop uvloop passes copies of the standard streams to child processes."""
     end, terminal = os.openpty()
     command = [sys.executable, "-c", SHOW_FILES.format(node=node), str(tmp_path / "files")]
     with run_process(command, stdin=terminal, stdout=terminal, stderr=subprocess.PIPE, start_new_session=True) as owner:
         errors = owner.stderr.read().decode()
     if "NamespacesRejectedError" in errors:
-        pytest.skip(f"this machine rejects namespaces: {errors[-200:]}")
+        pytest.skip(f"the host forbids namespaces: {errors[-200:]}")
     os.close(terminal)
     os.close(end)
     files = (tmp_path / "files").read_text()
@@ -81,12 +81,12 @@ def test_programs_do_not_inherit_the_terminal_of_the_cluster(node, tmp_path):
 
 async def test_writing_waits_for_the_reader_and_fails_when_it_has_ended():
     ends = Ends(terminal=False, stdin=True)
-    program = await ends.open()
+    child = await ends.open()
     writing = asyncio.create_task(ends.write(bytes(1_000_000)))
     await asyncio.sleep(0)
-    os.read(program.stdin, 1000)
+    os.read(child.stdin, 1000)
     assert not writing.done()
-    for descriptor in program:
+    for descriptor in child:
         os.close(descriptor)
     with pytest.raises(BrokenPipeError):
         await writing

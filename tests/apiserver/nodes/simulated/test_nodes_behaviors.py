@@ -38,7 +38,7 @@ def script(text: str) -> list[str]:
         (script("echo 'unfinished"), 0, 2),
     ],
 )
-def test_the_end_of_common_programs_is_known(command, after_s, exit_code):
+def test_the_exit_of_common_commands_is_known(command, after_s, exit_code):
     assert find_end("busybox", command)[:2] == (after_s, exit_code)
 
 
@@ -55,11 +55,11 @@ def test_the_end_of_common_programs_is_known(command, after_s, exit_code):
         script("1" * 200_000),
     ],
 )
-def test_the_end_of_other_programs_is_unknown(command):
+def test_the_exit_of_other_commands_is_unknown(command):
     assert find_end("busybox", command) is None
 
 
-def test_without_a_command_the_image_determines_the_program():
+def test_without_a_command_the_image_determines_the_behavior():
     assert find_end("registry.k8s.io/pause:3.10", []).after_s == inf
     assert find_end("docker.io/library/nginx:1.27@sha256:0", []).after_s == inf
 

@@ -115,7 +115,7 @@ def test_large_and_binary_data_pass_unchanged(kube):
 
 
 def test_a_command_without_a_function_is_rejected(kube, kubectl):
-    assert "unless a function answers it: PodSelection.on_exec" in kubectl("exec", "db", "--", "ls").stderr
+    assert "unless a callback handles it: PodSelection.on_exec" in kubectl("exec", "db", "--", "ls").stderr
     kube.pods().on_exec(lambda *_: None)
     assert "it has to return text, or (exit code, stdout, stderr), not None" in kubectl("exec", "db", "--", "ls").stderr
 

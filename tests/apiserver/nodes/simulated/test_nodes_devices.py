@@ -223,7 +223,7 @@ async def test_the_devices_are_published_again_for_a_node_that_was_created_again
 
 
 @pytest.mark.parametrize("where", ["", "allNodes: true\n  "])
-async def test_a_driver_publishes_a_slice_again_that_somebody_has_deleted(
+async def test_a_driver_publishes_a_slice_again_that_a_client_has_deleted(
     fleet, client, api, settle, eventually, where
 ):
     await fleet(2, devices=DeviceSource(OWN.replace("devices:", f"{where}devices:")))

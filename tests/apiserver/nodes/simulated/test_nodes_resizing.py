@@ -1,4 +1,4 @@
-"""Simulated nodes resize running pods, as far as they have room."""
+"""Simulated nodes resize running pods, as far as they have capacity."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A kubelet that serves streams and runs programs of this machine, and a cluster with a pod on it."""
+"""A kubelet that serves streams and runs host processes, and a cluster with a pod on it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ POD = {
 
 
 class Process:
-    """A program of this machine, with the interface of apiserver.nodes.runtimes.Attached."""
+    """A process of the host, with the interface of apiserver.nodes.runtimes.Attached."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         assert process.stdout and process.stdin
@@ -61,7 +61,7 @@ class Process:
 
 
 class FakeKubelet:
-    """Serves the paths of a kubelet that use streams. started: its programs. heard: lines that were sent to its port."""
+    """Serves the paths of a kubelet that use streams. started: its processes. heard: lines that were sent to its port."""
 
     def __init__(self, directory: Path) -> None:
         self.path = directory / "kubelet.sock"

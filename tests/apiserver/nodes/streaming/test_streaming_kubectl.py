@@ -1,4 +1,4 @@
-"""exec, attach, cp and port-forward, with kubectl and packages for Python as clients of a kubelet that runs programs."""
+"""exec, attach, cp and port-forward, with kubectl and packages for Python as clients of a kubelet that runs processes."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ def test_a_command_can_end_before_it_has_read_all_input(kubectl):
     assert run(*kubectl, "exec", "-i", "web", "--", "head", "-c", "3", stdin=b"x" * 2_000_000).stdout == b"xxx"
 
 
-def test_a_missing_program_is_an_error(kubectl):
-    ran = run(*kubectl, "exec", "web", "--", "no-such-program")
+def test_a_missing_binary_is_an_error(kubectl):
+    ran = run(*kubectl, "exec", "web", "--", "no-such-binary")
     assert ran.returncode == 1
-    assert b"cannot start no-such-program: No such file or directory" in ran.stderr
+    assert b"cannot start no-such-binary: No such file or directory" in ran.stderr
 
 
 def test_files_are_copied(kubectl, tmp_path):
@@ -64,7 +64,7 @@ def test_files_are_copied(kubectl, tmp_path):
     assert copy.read_bytes() == b"content"
 
 
-def test_a_running_program_can_be_attached_to(kubectl):
+def test_a_running_workload_can_be_attached_to(kubectl):
     assert run(*kubectl, "attach", "-i", "web", stdin=b"one\ntwo\n").stdout == b"heard: one\nheard: two\n"
 
 

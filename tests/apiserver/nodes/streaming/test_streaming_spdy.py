@@ -80,7 +80,7 @@ def test_a_client_opens_streams():
     assert list(client.receive(server.take_output())) == [Received(1, b"done", False)]
 
 
-def test_pings_are_answered():
+def test_pings_are_echoed():
     connection = SpdyConnection()
     ping = control_frame(6, struct.pack(">I", 7))
     assert list(connection.receive(ping)) == []

@@ -28,6 +28,7 @@ class AccessConfig(NamedTuple):
     that it has in kube-apiserver.
 
     Example:
+
         from apiserver import AccessConfig, LocalCluster
 
         access = AccessConfig(tls=True, authorization_modes=("Node", "RBAC"))

@@ -44,6 +44,7 @@ class StatusError(Exception):
         details: The `details` field of the Status object.
 
     Example:
+
         from apiserver import LocalCluster, StatusError
 
         with LocalCluster() as cluster:

@@ -201,8 +201,8 @@ class Conditions:
     async def hold(self, variables: Mapping[str, Any]) -> bool:
         """Whether all conditions are true. variables: see kinds/admissionregistration/expressions.py.
 
-        The namespace is always null for them, as in Kubernetes (webhook/matchconditions). Raises ConditionError if one fails and
-        none is false.
+        The namespace is always null for them, as in Kubernetes (webhook/matchconditions). Raises MatchConditionError if one
+        fails and none is false.
         """
         return not self._texts or await within_limits(partial(self._ask, {**variables, "namespaceObject": None}))
 

@@ -59,7 +59,7 @@ class MutatingPolicies(Policies):
             raise _denial(attributes, errors)
 
     async def _apply(self, case: Case, attributes: Attributes) -> bool:
-        """Returns whether the policy has changed the object. Raises PolicyError."""
+        """Returns whether the policy has changed the object. Raises MutationError."""
         if case.error:
             raise MutationError(case.error)
         if attributes.obj is None:
@@ -90,7 +90,7 @@ def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
 
 
 def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Object, budget: Any) -> Object:
-    """Returns the object after one mutation of a policy. data: the variables of expressions. Raises PolicyError."""
+    """Returns the object after one mutation of a policy. data: the variables of expressions. Raises MutationError."""
     from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
     from apiserver.objects.meta.cel import CostError
 

@@ -13,7 +13,7 @@ SERVER_MANAGER = "kube-apiserver"
 
 
 def ignore_warning(text: str) -> None:
-    """For writes without a client that could be warned."""
+    """Discards a warning, for writes that have no client to warn."""
 
 
 class WriteOptions(NamedTuple):

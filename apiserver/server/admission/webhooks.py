@@ -56,7 +56,7 @@ class Webhook:
     """One webhook of a configuration. key: identifies it among all webhooks."""
 
     def __init__(self, configuration: Object, source: Object, decide: Decide) -> None:
-        """source: an item of `webhooks`, after its defaults were set. decide: the server's authorizer, for conditions."""
+        """`source` is a defaulted item of `webhooks`. `decide` is the server's authorizer, for matchConditions."""
         self.name: str = source["name"]
         self.key = (configuration["metadata"]["name"], self.name)
         self.is_reinvoked = source.get("reinvocationPolicy") == "IfNeeded"

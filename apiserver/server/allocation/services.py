@@ -194,7 +194,9 @@ class ServiceAllocator:
         spec["ipFamilies"], spec["ipFamilyPolicy"] = families, policy
 
     def _set_headless_families(self, spec: Object) -> None:
-        """For a headless service without a selector: users write its endpoints, which may be of any family."""
+        """Sets the IP families of a headless Service without a selector, whose user-written endpoints may be of any
+        family.
+        """
         default = f"IPv{self._addresses.networks[0].version}"
         families = list(spec.get("ipFamilies") or [default])
         policy = spec.get("ipFamilyPolicy")

@@ -201,7 +201,7 @@ class AccessControl:
             await index.stop()
 
     def credentials(self, identity: ServerIdentity) -> Credentials:
-        """For the administrator's kubeconfig: a client certificate if the server can issue one, else a token."""
+        """The administrator's credentials: a client certificate if the server can issue one, otherwise a token."""
         if not identity.authority or self._config.client_ca_file:
             return Credentials(identity.ca, self.admin_token)
         from kvcluster.security.pki import KeyPair, issue_client

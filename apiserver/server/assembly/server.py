@@ -272,7 +272,7 @@ class ApiServer:
     def in_process_transport(
         self, user: User = LOOPBACK_USER, *, shares_objects: bool = False, running: asyncio.Event | None = None
     ) -> InProcessTransport:
-        """For clients in this process. Parameters: see InProcessTransport. Raises ServiceUnavailable before `start`."""
+        """Creates an InProcessTransport for clients in this process. Raises ServiceUnavailable before `start`."""
         if self._pipeline is None or self._loop is None:
             raise service_unavailable("the API server is not started")
         return InProcessTransport(self._pipeline, self._loop, user, shares_objects=shares_objects, running=running)

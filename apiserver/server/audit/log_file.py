@@ -29,7 +29,7 @@ DAY_S = 86_400
 
 
 class LogFile:
-    """config.log_path "-": standard output. Raises OSError for a file that cannot be written."""
+    """Writes the audit log; to standard output if `config.log_path` is "-". Raises OSError for an unwritable file."""
 
     def __init__(self, config: AuditConfig) -> None:
         self._config = config

@@ -100,7 +100,7 @@ class AuditPolicy(NamedTuple):
 
 
 def load_policy(path: str) -> AuditPolicy:
-    """Raises PolicyError, which names the file."""
+    """Raises AuditPolicyError, which names the file."""
     if not path:
         raise AuditPolicyError("--audit-log-path needs --audit-policy-file: without a policy nothing would be logged")
     try:
@@ -115,7 +115,7 @@ def load_policy(path: str) -> AuditPolicy:
 
 
 def parse_policy(document: Any) -> AuditPolicy:
-    """Raises PolicyError."""
+    """Raises AuditPolicyError."""
     policy = _fields(document, _POLICY, "the policy")
     if (policy.get("apiVersion"), policy.get("kind")) != (API_VERSION, "Policy"):
         raise AuditPolicyError(f"expected apiVersion {API_VERSION} and kind Policy")

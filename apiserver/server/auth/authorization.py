@@ -39,7 +39,7 @@ class Decision(NamedTuple):
 
 
 class ResolvedRules(NamedTuple):
-    """What a user may do in a namespace, as rules of roles. error: why the list may be incomplete, or ""."""
+    """The RBAC rules that apply to a user in a namespace. `error` says why the list may be incomplete, or is ""."""
 
     rules: list[dict[str, list[str]]]
     error: str = ""
@@ -50,7 +50,7 @@ class Authorizer(NamedTuple):
     """Functions that decide what users may do.
 
     allows: whether a request is allowed; called forevery request. decide: the same, with the reason.
-    rules: (user, namespace) → Rules.
+    rules: (user, namespace) → ResolvedRules.
     """
 
     allows: Callable[[AuthorizationRequest], bool]

@@ -34,6 +34,7 @@ class User(NamedTuple):
         extra: Extra attributes, such as the pod of a service account token; each key with its values.
 
     Example:
+
         from apiserver import User
 
         ada = User("ada", groups=("developers",))

@@ -136,7 +136,7 @@ class ConfigurationWatches:
         self._watches.append(ConfigurationWatch(self._registry, resource, on_change))
 
     def add_admission(self, plural: str, configure: OnChange) -> None:
-        """For objects that determine to which writes admission plugins apply."""
+        """Adds a watch of objects that determine which writes admission plugins apply to."""
 
         def on_change(objects: list[Object]) -> None:
             configure(objects)
@@ -145,7 +145,7 @@ class ConfigurationWatches:
         self.add("admissionregistration.k8s.io", plural, on_change)
 
     def effects(self) -> Mapping[str, Allocator]:
-        """What makes writes wait for their effect, by storage prefix, for `Registry.extend`."""
+        """The hooks that make writes wait until they take effect, by storage prefix, for `Registry.extend`."""
         return {watch.resource.storage_prefix: _EffectOfWrites(watch) for watch in self._watches}
 
     async def start(self) -> None:

@@ -1,6 +1,6 @@
 """Fault injection and the request log: tests can make API requests fail, and inspect them.
 
-    injector = FaultInjector(server, clock)
+    injector = ApiFaultInjector(server, clock)
     injector.faults.fail(verb="create", resource="jobs", status=500, times=2)
     injector.requests.count(verb="create", resource="jobs")
 

@@ -14,7 +14,7 @@ from apiserver.server.registry import Registry
 
 
 class InterceptableServer(Protocol):
-    """What a FaultInjector needs of an ApiServer."""
+    """The interface that an ApiFaultInjector needs from an ApiServer."""
 
     interceptor: Interceptor | None
 

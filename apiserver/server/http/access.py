@@ -73,7 +73,7 @@ def authorize(request: Request, verb: str = "") -> None:
 
 
 def authorization_request(request: Request, verb: str = "") -> AuthorizationRequest:
-    """What the user wants to do. verb: replaces the request's own."""
+    """The authorization attributes of a request. `verb` overrides the request's own."""
     info = request.info
     verb = verb or info.verb
     if not info.version:

@@ -56,7 +56,7 @@ class HttpConnection(web.RequestHandler):
     task for each request. This takes longer than most responses. So that task is woken only for upgrades and pipelined
     requests. `_serve` serves all others.
 
-    `expires_s` is the deadline for the current response, or else for the start of the next request. ClientConnection
+    `expires_s` is the deadline for the current response, or else for the start of the next request. RequestConnection
     describes the other attributes.
     """
 

@@ -56,7 +56,7 @@ async def open_converted_watch(
 class _Translator:
     """Converts lines of a watch of the storage version into events for the client. Raises StatusError.
 
-    accepts: see Selection.accepts_view. known: the selected objects that the client has already, in the requested version.
+    accepts: see SelectionPredicate.accepts_view. known: the selected objects that the client has, in the requested version.
     """
 
     def __init__(

@@ -55,7 +55,7 @@ def _chunk(data: bytes) -> tuple[bytes, bytes, bytes]:
 
 
 class Shared:
-    """What the exchanges of one server share.
+    """State shared by the exchanges of one server.
 
     uploads: reads the bodies of requests. is_stopping: connections end after the next response. date: now, for headers.
     """

@@ -32,7 +32,7 @@ _LONG_RUNNING_SUBRESOURCES = ("attach", "exec", "log", "portforward", "proxy")
 
 
 class RequestInfo(NamedTuple):
-    """What a request asks for.
+    """The parsed attributes of a request: verb, resource and object.
 
     verb             the one that is authorized, such as "list"; for a path that names no resource, the method in lower case
     group            "" for the core group

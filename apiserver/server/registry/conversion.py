@@ -69,7 +69,7 @@ def _failure(why: str) -> StatusError:
 
 
 def _find_problem(old: Object, new: Any, api_version: str) -> str:
-    """What is wrong with a converted object; "" if it is valid."""
+    """Validates a converted object. Returns the error message, or "" if it is valid."""
     if not isinstance(new, dict) or not isinstance(new.get("metadata"), dict):
         return "it has no metadata"
     if new.get("apiVersion") != api_version:

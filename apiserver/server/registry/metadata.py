@@ -125,7 +125,7 @@ def sent_revision(metadata: Object) -> int:
 
 
 def forget_revision(obj: Object) -> None:
-    """For an update that creates its object. Raises BadRequest if the resourceVersion is not a number."""
+    """Clears the resourceVersion of an update that creates its object. Raises BadRequest if it is not a number."""
     sent_revision(obj["metadata"])
     obj["metadata"].pop("resourceVersion", None)
 

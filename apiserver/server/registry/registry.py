@@ -82,7 +82,7 @@ FindCauses = Callable[[Object], list[Cause]]
 
 
 class Reservation:
-    """What an allocator has reserved for an object. stored_at: the revision at which the object was stored, 0 if it was not."""
+    """An allocator's reservation for an object. `stored_at` is the revision at which the object was stored, or 0."""
 
     stored_at = 0
 

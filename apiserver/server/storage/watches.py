@@ -145,7 +145,7 @@ class EncodedLines:
 
 
 def join_lines(revision: int, pieces: list[Any]) -> EncodedLines:
-    """pieces: at least one, all made by the same Render."""
+    """Joins encoded events. There must be at least one, and all must come from the same Render."""
     if type(pieces[0]) is SharedEvent:
         return EncodedLines(revision, b"", len(pieces), tuple(pieces))
     return EncodedLines(revision, pieces[0] if len(pieces) == 1 else b"".join(pieces), len(pieces))

@@ -103,7 +103,7 @@ class Kubelets:
         return tls_context(authority, verifies=bool(authority), certificate=certificate or self._certificate())
 
     def open_session(self, kubelet: Upstream) -> aiohttp.ClientSession:
-        """For URLs that begin with `kubelet.url`. Must be closed."""
+        """Opens an HTTP session for URLs that begin with `kubelet.url`. The caller must close it."""
         return open_session(kubelet, None if kubelet.socket else self.tls)
 
     async def open_log(self, kubelet: Upstream, url: str, pod: str) -> ProxiedBody:

@@ -32,7 +32,7 @@ from kvcluster.raft.errors import (
 from kvcluster.raft.prng import Prng
 from kvcluster.raft.progress import ProgressState
 from kvcluster.raft.raft import Config
-from kvcluster.raft.rawnode import RawNode, Ready, Status
+from kvcluster.raft.rawnode import ProgressStatus, RawNode, Ready, Status
 from kvcluster.raft.sanity import check_message
 from kvcluster.raft.storage import LogStorage, MemoryStorage
 from kvcluster.raft.types import (
@@ -68,6 +68,7 @@ __all__ = [
     "NO_MEMBER",
     "Prng",
     "ProgressState",
+    "ProgressStatus",
     "ProposalDropped",
     "RawNode",
     "ReadState",

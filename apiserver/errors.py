@@ -45,11 +45,11 @@ class StatusError(Exception):
 
     Example:
 
-        from apiserver import LocalCluster, StatusError
+        from apiserver import AsyncLocalCluster, StatusError
 
-        with LocalCluster() as cluster:
+        async with AsyncLocalCluster() as cluster:
             try:
-                cluster.client().get("namespaces", "missing")
+                await cluster.client().get("namespaces", "missing")
             except StatusError as error:
                 assert (error.code, error.reason) == (404, "NotFound")
     """

@@ -163,6 +163,7 @@ async def test_requests_to_a_node_are_forwarded_to_its_kubelet(send: Send):
 
 
 @pytest.mark.parametrize("address", ["::ffff:127.0.0.1", "::ffff:169.254.169.254", "localhost"])
+@pytest.mark.usefixtures("send")  # creates the namespace
 async def test_the_status_of_a_pod_cannot_disguise_an_address_of_the_host(client, address):
     pod = {"metadata": {"name": "loose", "namespace": "shop"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
     await client.create("pods", pod)

@@ -22,7 +22,7 @@ from typing import Any
 from benchmarks.memory import KEYS
 from benchmarks.pairs import write
 from benchmarks.servers import cpu_s, disk_dir, etcd_binary, member_flags, wait_healthy
-from benchmarks.startup import PAUSE_S, is_ready
+from benchmarks.startup import POLL_S, is_ready
 from kvcluster.bench import run_plan
 
 NAME = "restart"
@@ -52,7 +52,7 @@ def _restart(command: list[str], port: int) -> tuple[float, float]:
         while not is_ready(port):
             if process.poll() is not None:
                 raise RuntimeError(f"{command[0]} ended with exit code {process.returncode}")
-            time.sleep(PAUSE_S)
+            time.sleep(POLL_S)
         return (time.perf_counter() - started) * 1e3, cpu_s(process.pid) * 1e3
 
 

@@ -3,7 +3,7 @@
     python -m benchmarks.startup [PAIRS]
 
 The time ends when every member has served a linearizable read, so it includes the election. Each member gets a new
-request every PAUSE_S until it responds. The modules of Python are compiled before, like those of an installed package.
+request every POLL_S until it responds. The modules of Python are compiled before, like those of an installed package.
 
 etcd spends most of the time waiting for its election, for a random time between 0.1 and 1 s. Therefore RUNS times as
 many pairs are measured as requested.
@@ -28,7 +28,7 @@ from kvcluster.wire import ClientConnection, Outcome
 
 RUNS = 3
 TIMEOUT_S = 30.0
-PAUSE_S = 0.002
+POLL_S = 0.002
 NAMES = ("startup", "startup_3")
 READ = pb.RangeRequest(key=b"x").SerializeToString()
 
@@ -63,7 +63,7 @@ def start_ms(commands: list[list[str]], ports: list[int]) -> float:
             while not is_ready(port):
                 if time.perf_counter() - started > TIMEOUT_S:
                     raise RuntimeError(f"no response within {TIMEOUT_S:.0f} s")
-                time.sleep(PAUSE_S)
+                time.sleep(POLL_S)
         return (time.perf_counter() - started) * 1e3
     finally:
         stop(processes)

@@ -206,7 +206,7 @@ def latencies_ms(histogram: Any) -> dict[str, float]:
 
 
 def decode_histogram(encoded: str) -> Any:
-    """Raises ValueError for invalid data."""
+    """Decodes an encoded HdrHistogram. Raises ValueError for invalid data."""
     histogram = new_histogram()
     try:
         histogram.decode_and_add(encoded)

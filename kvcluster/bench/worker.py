@@ -19,7 +19,7 @@ from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext, module_of, processes_of
 
 TICK_S = 1.0
-BEAT_S = 0.02
+LAG_SAMPLE_S = 0.02
 """How often a worker samples its event loop lag."""
 
 
@@ -27,10 +27,10 @@ class Port(Protocol):
     """Sends messages to the process that controls the run, and receives them."""
 
     def send(self, kind: str, data: Any = None) -> None:
-        """kind: "ready", "progress" (operations and errors so far), "broadcast" (a message for the other workers)."""
+        """Sends "ready", "progress" (operations and errors so far) or "broadcast" (a message for the other workers)."""
 
     async def receive(self) -> tuple[str, Any]:
-        """("go", start time in the plan's clock), ("message", data of a broadcast), ("stop", None)."""
+        """Returns ("go", start time in the plan's clock), ("message", data of a broadcast) or ("stop", None)."""
 
 
 async def run_share(plan: Plan, index: int, port: Port) -> dict[str, Any]:
@@ -84,12 +84,12 @@ class Meter:
         self._cpu_s = time.process_time()
         self._waited_s = _waited_s()
 
-    async def beat(self) -> None:
+    async def sample_lag(self) -> None:
         """Runs until it is cancelled: measures by how much timers are late."""
         loop = asyncio.get_running_loop()
         while True:
-            due_s = loop.time() + BEAT_S
-            await asyncio.sleep(BEAT_S)
+            due_s = loop.time() + LAG_SAMPLE_S
+            await asyncio.sleep(LAG_SAMPLE_S)
             self.longest_delay_s = max(self.longest_delay_s, loop.time() - due_s)
 
     def measured(self, ended_s: float) -> dict[str, float]:
@@ -120,12 +120,12 @@ async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, 
     if not warm_up_s:
         workload.begin()
     timing = asyncio.ensure_future(_keep_time(workload, context, port, meter, warm_up_s))
-    beating = asyncio.ensure_future(meter.beat())
+    sampling = asyncio.ensure_future(meter.sample_lag())
     try:
         await workload.run()
     finally:
         timing.cancel()
-        beating.cancel()
+        sampling.cancel()
     ended_s = context.now()
     return {
         **recorder.share(),

@@ -230,7 +230,7 @@ class BenchRun:
             )
 
     def on_message(self, worker: Worker, kind: str, data: Any) -> None:
-        """kind: see worker.Port; also "share", the last message, and "failed" with the reason."""
+        """Handles a worker's message: those of worker.Port, the final "share", or "failed" with the reason."""
         self._changed.set()
         if kind == "ready":
             worker.is_ready = True

@@ -67,7 +67,7 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
 
 
 def _settings(path: str, document: dict[Any, Any]) -> Iterator[tuple[str, str, Any]]:
-    """(where it is, name of the flag, value) for each setting, also for those in sections. Raises ConfigError."""
+    """Yields (location, flag name, value) for each setting, including those in sections. Raises ConfigError."""
     for key, value in sorted(document.items(), key=lambda item: is_experimental(str(item[0]))):
         where = f"{path}: {key}"
         if key not in _SECTIONS:

@@ -25,7 +25,7 @@ _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}
 
 
 def to_json(rows: Sequence[MemberStatus]) -> str:
-    """Ids are hexadecimal, as in etcdctl."""
+    """Encodes the rows as JSON. IDs are hexadecimal, as in etcdctl."""
     return json.dumps([{**row._asdict(), "id": f"{row.id:x}", "leader": f"{row.leader:x}"} for row in rows])
 
 
@@ -46,7 +46,7 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
 
 
 def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
-    """What does not work without a quorum or a leader; empty if there are both."""
+    """Explains what fails without a quorum or a leader. Empty if the cluster has both."""
     voters = [row for row in rows if row.state != "learner"]
     responding, needed = sum(row.id != 0 for row in voters), len(voters) // 2 + 1
     if responding >= needed and any(row.leader for row in rows):

@@ -83,7 +83,7 @@ class AuthCalls(RpcSender):
     """Users, roles and permissions, and enabling authentication (etcd's Auth service)."""
 
     async def authenticate(self, user: str, password: str) -> str:
-        """Exchanges the password for a token. Raises AuthFailedError, AuthNotEnabledError."""
+        """Authenticates a user and returns a token. Raises AuthFailedError, AuthNotEnabledError."""
         request = pb.AuthenticateRequest(name=user, password=password)
         return (await self._read("Auth/Authenticate", pb.AuthenticateResponse, request)).token
 
@@ -172,7 +172,9 @@ class MaintenanceCalls(RpcSender):
         await self._send("Maintenance/Defragment")
 
     async def hash_kv(self, revision: int = 0) -> int:
-        """Hash of everything stored up to a revision; equal on all members. Raises CompactedError, FutureRevisionError."""
+        """Returns the hash of the store up to a revision, equal on all members. Raises CompactedError,
+        FutureRevisionError.
+        """
         return (await self._read("Maintenance/HashKV", pb.HashKVResponse, pb.HashKVRequest(revision=revision))).hash
 
     async def move_leader(self, member_id: int) -> None:
@@ -184,7 +186,9 @@ class MemberCalls(RpcSender):
     """Adding, removing and changing members (etcd's Cluster service)."""
 
     async def member_add(self, peer_urls: list[str], *, is_learner: bool = False) -> MemberInfo:
-        """Returns the new member, which has no name until it is started. Raises PeerUrlExistsError, UnhealthyClusterError, …"""
+        """Adds a member, which has no name until it starts. Raises PeerUrlExistsError, UnhealthyClusterError and
+        others.
+        """
         request = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=is_learner)
         response = pb.MemberAddResponse.FromString(await self._send("Cluster/MemberAdd", request))
         return codec.decode_members([response.member])[0]
@@ -197,5 +201,5 @@ class MemberCalls(RpcSender):
         await self._send("Cluster/MemberUpdate", pb.MemberUpdateRequest(ID=id, peerURLs=peer_urls))
 
     async def member_promote(self, id: int) -> None:
-        """Makes a learner a voter. Raises LearnerNotReadyError."""
+        """Promotes a learner to a voter. Raises LearnerNotReadyError."""
         await self._send("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=id))

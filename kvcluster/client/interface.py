@@ -54,9 +54,9 @@ class RangeOptions(TypedDict, total=False):
     # This is their only declaration: a line here adds an option to all clients.
 
     revision: int
-    """Read the state at this revision. 0: the newest."""
+    """Read the state at this revision. 0 means the latest."""
     limit: int
-    """Return at most this number of pairs. 0: all."""
+    """Return at most this many pairs. 0 means no limit."""
     keys_only: bool
     """Return empty values."""
     count_only: bool

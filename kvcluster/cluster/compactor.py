@@ -25,7 +25,7 @@ MODES = ("periodic", "revision")
 
 
 class Compactor:
-    """Decides when to compact. retention: revisions to keep, or seconds. `interval_s`: how often to call `due`."""
+    """Decides when to compact. `retention` is in revisions or seconds. Call `due` every `interval_s`."""
 
     def __init__(self, mode: str, retention: float) -> None:
         self._mode = mode

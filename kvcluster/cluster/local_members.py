@@ -33,10 +33,7 @@ MemberRef = int | str
 
 
 class ClientPorts:
-    """The client ports of one member, which it keeps when it is stopped and started again.
-
-    opened: the URL and the certificates of each port.
-    """
+    """The client ports of one member, which survive a restart. `opened` holds the URL and certificates of each."""
 
     def __init__(self) -> None:
         self.opened: list[tuple[str, TlsFiles]] = []
@@ -174,11 +171,11 @@ class LocalMembers:
         return sum(not member.is_removed for member in self.all)
 
     def __getitem__(self, member: MemberRef) -> LocalMember:
-        """Raises ValueError if there is no such member."""
+        """Returns a member by number or name. Raises ValueError if there is none."""
         return self.all[self.number(member)]
 
     def number(self, member: MemberRef) -> int:
-        """Raises ValueError if there is no such member."""
+        """Returns a member's number. Raises ValueError if there is no such member."""
         numbers = {each.name: number for number, each in enumerate(self.all) if not each.is_removed}
         number = member if isinstance(member, int) else numbers.get(member.strip(), -1)
         if number not in numbers.values():

@@ -259,7 +259,7 @@ class ProcessCluster:
         self._planner.save_members(self.members)
 
     async def _wait_started(self, *, can_miss_some: bool) -> None:
-        """Returns when the members are ready. can_miss_some: a quorum is enough if the others have exited."""
+        """Waits until the members are ready. With `can_miss_some`, a quorum is enough if the others have exited."""
         try:
             await wait_ready(self.members, self._ready_s, self.wait_exited)
         except PortTaken:
@@ -271,7 +271,7 @@ class ProcessCluster:
             await wait_ready(running, self._ready_s, self.wait_exited)
 
     def _spawn(self, member: MemberProcess) -> MemberProcess:
-        """Starts a member's process, and notes it in the state directory."""
+        """Starts a member's process, and records it in the state directory."""
         flags = [f"--{name}={value}" for name, value in member.flags.items()]
         started = self._children.run(member, "kvcluster", "serve", *flags)
         self._directory.save(started)
@@ -325,7 +325,7 @@ class ProcessCluster:
         return {name: await self.start_member(name) for name in exited if name not in besides}
 
     def _must_replace(self, name: str) -> bool:
-        """Whether a member that has exited cannot return as it was: its data is lost, and others know its old identity."""
+        """Returns whether an exited member must be replaced: its data is lost, and the others know its old identity."""
         return len(self.members) > 1 and not self._planner.has_data(name)
 
     async def _learners(self) -> set[str]:
@@ -564,7 +564,7 @@ class ProcessCluster:
         await terminate_processes([each for each in self.members if each.name == member.name])
 
     async def _forget(self, name: str) -> None:
-        """Removes a member that has exited from the files."""
+        """Removes an exited member from the state and data directories' member lists."""
         self._directory.remove(name)
         self._planner.save_members(self.members)
         if self._has_proxy:

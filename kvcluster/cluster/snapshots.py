@@ -14,7 +14,7 @@ from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 
 MAX_FROZEN_BYTES = 64 << 20
 MEMBER_BYTES = 512 << 10
-"""Each `restore` replaces the members, whose objects the garbage collector may no longer visit (see Collector). They are
+"""Each `restore` replaces the members, whose objects the garbage collector may no longer visit (see GcTuner). They are
 collected when the replaced ones take about MAX_FROZEN_BYTES: the size of their data, and MEMBER_BYTES each."""
 
 

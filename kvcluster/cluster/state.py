@@ -193,7 +193,7 @@ class StateDir:
 
 @contextmanager
 def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
-    """Holds the lock of a directory. waits: False raises BlockingIOError if another process holds it."""
+    """Holds the file lock of a directory. With waits=False, raises BlockingIOError if another process holds it."""
     if not HAS_FLOCK:
         raise ClusterError("a cluster of processes needs a Unix system; use `Cluster` or `kvcluster serve`")
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
@@ -228,7 +228,7 @@ def is_paused(pid: int) -> bool:
 
 
 def _fields_of(pid: int) -> list[str]:
-    """The state of a process, and what follows it in /proc; empty if there is none."""
+    """Returns the fields of /proc/PID/stat from the process state on. Empty if there are none."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     except (OSError, IndexError):

@@ -51,7 +51,7 @@ class KvService:
     def __init__(
         self, member: Member, authorizer: RpcAuthorizer, max_txn_ops: int, quota: Quota, large: FairQueue
     ) -> None:
-        """large: the queue for range reads and for transactions that contain them."""
+        """Creates the service. `large` queues range reads and the transactions that contain them."""
         self._member = member
         self._auth = member.auth
         self._authorizer = authorizer

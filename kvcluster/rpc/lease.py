@@ -120,7 +120,7 @@ class KeepAliveStream:
     def __init__(
         self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, group: dict[KeepAliveStream, None]
     ) -> None:
-        """group: streams that require a leader; the stream removes itself when it ends."""
+        """Creates the stream. `group` holds the streams that require a leader; this one removes itself when it closes."""
         self._call = call
         self._member = member
         self._authorizer = authorizer
@@ -185,7 +185,7 @@ class KeepAliveStream:
 
 
 class _Renewal:
-    """One request on a stream. header: of its response."""
+    """One renewal request on a stream, with the header for its response."""
 
     __slots__ = ("lease", "header", "result")
 

@@ -53,7 +53,7 @@ def hash_password(password: str, cost: int) -> str:
 
 
 def check_password(password: str, hashed: bytes) -> bool:
-    """hashed: from hash_password. Returns False for any other value.
+    """Checks a password against a result of `hash_password`. Returns False for any other value of `hashed`.
 
     Ignores what exceeds MAX_PASSWORD_BYTES, because the hash may come from an etcd that accepted a longer password.
     """

@@ -191,8 +191,10 @@ class RecipeSession:
                 self.member.leader_requests.renew(self.lease, lambda response: None)
 
     def _who(self) -> AuthInfo | None:
-        """The user for the next step, or None without authentication. A recipe may wait for hours: a change of permissions that
-        do not concern it must not end it, and one that does applies to it."""
+        """Returns the user for the next step, or None without authentication.
+
+        A recipe may wait for hours. It must survive unrelated permission changes, while relevant ones apply to it.
+        """
         auth = self.member.auth
         if not auth.is_enabled:
             return None
@@ -268,7 +270,7 @@ class RecipeSession:
         return EventQueue(self._recipes, key, range_end, start_revision)
 
     def room(self) -> RecipeStep:
-        """Waits until the client's buffer has room; checked with every tick."""
+        """Waits until the client's send buffer has room (backpressure). It is checked on every tick."""
 
         def start(outcome: Outcome) -> None:
             if self.call.buffered_bytes <= HIGH_WATER_BYTES:

@@ -63,7 +63,7 @@ class StreamWatcher:
     __slots__ = ("id", "id_bytes", "user", "wants_progress", "wants_fragments", "has_received", "subscription")
 
     def __init__(self, request: pb.WatchCreateRequest, user: str) -> None:
-        """user: who created it, if authentication is enabled; otherwise empty."""
+        """Creates the watcher. `user` is its creator if authentication is enabled, and otherwise empty."""
         self.id = 0
         self.user = user
         self.id_bytes = b""

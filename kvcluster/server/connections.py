@@ -83,7 +83,7 @@ class ClientPort:
             self._close_stalled(unread_bytes - self.max_unread_bytes)
 
     def clients(self) -> Iterator[tuple[ClientProtocol | asyncio.Transport, int, int]]:
-        """(connection, bytes that wait for the client, a number that grows when it reads), also for HTTP/1.1."""
+        """Yields (connection, buffered bytes, a counter that grows when the client reads), including HTTP/1.1."""
         for connection in self.connections:
             yield connection, connection.unread_bytes, connection.read_bytes
         for transport in self.http1.transports():

@@ -59,7 +59,7 @@ class Flushable(Protocol):
 
 
 class Driver:
-    """Runs one member. tick_s: seconds per tick. on_tick: called after every tick of the member."""
+    """Runs one member, with a tick every `tick_s` seconds. The `on_tick` callbacks run after each tick."""
 
     def __init__(
         self, member: Member, storage: LogStorage, peers: PeerTransport | None = None, *, tick_s: float = 0.1

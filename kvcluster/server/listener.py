@@ -116,7 +116,7 @@ class MixedServer:
     """Accepts TLS and plaintext connections on one socket, and tells them apart by the first byte (like cmux)."""
 
     def __init__(self, listening: socket.socket, factory: Callable[[], asyncio.BaseProtocol], context: Any) -> None:
-        """context: the ssl.SSLContext."""
+        """Starts accepting connections. `context` is the ssl.SSLContext."""
         self._listening = listening
         self._factory = factory
         self._context = context
@@ -179,7 +179,7 @@ class ClientListener:
         serves_gateway: bool = True,
         max_concurrent_streams: int = 0,
     ) -> None:
-        """tls: for sockets with TLS. max_concurrent_streams: of one connection; 0: the limit of WireLimits."""
+        """Creates the listener. `max_concurrent_streams` is per connection; 0 uses the default of WireLimits."""
         self._driver = driver
         self._loop = asyncio.get_running_loop()
         if services is None:
@@ -233,7 +233,9 @@ class ClientListener:
             self._tls.tick()
 
     def _metrics(self) -> tuple[bytes, str]:
-        """(text, content type). Imported on use, because prometheus_client takes longer to import than the rest of the server."""
+        """Returns the metrics and their content type. prometheus_client is imported lazily, because it is slow to
+        import.
+        """
         from kvcluster.server.metrics import MemberMetrics
 
         return MemberMetrics(self._driver, self.port, self._services).expose()

@@ -23,7 +23,7 @@ from kvcluster.wire import BIDI, UNARY, codes
 
 _KINDS = {UNARY: "unary", BIDI: "bidi_stream"}
 _OF_PROCESS = {"process_open_fds": "os_fd_used", "process_max_fds": "os_fd_limit"}
-"""etcd has these numbers under two names."""
+"""Metrics that etcd also exports under a second name."""
 _PAIR = ["Local", "Remote"]
 
 
@@ -39,7 +39,7 @@ class MemberMetrics:
         self._process = ProcessCollector(registry=None)
 
     def expose(self) -> tuple[bytes, str]:
-        """(text, content type). Whole numbers have no ".0", as in etcd."""
+        """Returns the exposition and its content type. As in etcd, whole numbers have no ".0"."""
         return re.sub(rb"(?m)\.0$", b"", generate_latest(self._registry)), CONTENT_TYPE_LATEST
 
     def collect(self) -> Iterable[Metric]:

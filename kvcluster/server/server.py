@@ -53,7 +53,7 @@ class Server:
     """Starts and stops one member with all its sockets."""
 
     def __init__(self, config: ServerConfig) -> None:
-        """Raises ConfigError."""
+        """Validates the configuration. Raises ConfigError."""
         config.validate()
         self.config = config
         self.client_url = ""

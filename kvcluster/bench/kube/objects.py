@@ -42,7 +42,7 @@ RESOURCES = {
 
 
 def find_resource(name: str) -> BenchResource:
-    """Raises LoadError."""
+    """Returns a supported resource by name. Raises LoadError."""
     if name not in RESOURCES:
         raise LoadError(f"resource must be one of {', '.join(RESOURCES)}, not {name!r}")
     return RESOURCES[name]

@@ -33,7 +33,7 @@ class ObjectWriter(BenchWorkload):
         self._api: Api | None = None
 
     async def prepare(self) -> None:
-        """Raises LoadError."""
+        """Creates the namespace and deletes leftover objects. Raises LoadError."""
         plan = self._context.plan
         self._api = Api(plan)
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": plan.namespace}}

@@ -41,7 +41,7 @@ def _pyplot() -> Any:
 
 
 def check_plots() -> None:
-    """Raises PlotsMissingError."""
+    """Raises PlotsMissingError if matplotlib is not installed."""
     _pyplot()
 
 

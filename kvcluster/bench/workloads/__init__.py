@@ -58,7 +58,7 @@ class BenchWorkload(ABC):
 
     @abstractmethod
     async def prepare(self) -> None:
-        """Raises LoadError."""
+        """Connects and writes the initial data. Raises LoadError."""
 
     @abstractmethod
     async def run(self) -> None: ...

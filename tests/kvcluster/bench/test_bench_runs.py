@@ -171,7 +171,7 @@ async def test_run_ends_if_a_worker_is_killed(url: str):
     await seen.wait()
     multiprocessing.active_children()[0].kill()
     result = await running
-    assert result.interrupted is not None and "a worker of the load tester ended" in result.interrupted
+    assert result.interrupted is not None and "a worker of the load tester exited" in result.interrupted
     assert result.generator["workers"] == 1 and result.operations > 0
 
 

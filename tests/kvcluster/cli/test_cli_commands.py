@@ -86,7 +86,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
 
         second = kvcluster("up", "--base-port", "0")
         assert second.code == 1
-        assert re.fullmatch(r"kvcluster: a cluster is running already \(m0 pid .*\); end it with: .*\n", second.err)
+        assert re.fullmatch(r"kvcluster: a cluster is running already \(m0 pid .*\); stop it with: .*\n", second.err)
 
         os.kill(members[0]["pid"], signal.SIGKILL)
         status = kvcluster("status", "--json")
@@ -143,7 +143,7 @@ def test_an_interrupted_up_leaves_no_process_and_no_file(environment: dict[str, 
                 known = json.loads(state.read_text())
                 members = known["members"] and [*known["members"], known["proxy"]]
         up.send_signal(signal.SIGINT)
-        assert up.communicate(timeout=WAIT_S) == ("", "kvcluster: interrupted; all members are ended\n")
+        assert up.communicate(timeout=WAIT_S) == ("", "kvcluster: interrupted; all members were stopped\n")
         assert up.returncode == 130
     assert not any(is_alive(int(str(member["pid"])), str(member["started"])) for member in members)
     assert not state.exists()

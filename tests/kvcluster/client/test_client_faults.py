@@ -10,7 +10,7 @@ import pytest
 
 from kvcluster import AsyncCluster, connect, errors
 from kvcluster.client import Client, Endpoint, Watcher, WatchQueue, open_channel, prefix_end
-from kvcluster.client.channel import SILENT_BEATS_TO_PING
+from kvcluster.client.channel import SILENT_INTERVALS_TO_PING
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -109,7 +109,7 @@ async def test_calls_to_a_silent_server_time_out(proxy: Proxy, key: Key):
 async def test_watch_leaves_a_connection_whose_pings_time_out(
     proxy: Proxy, remote: Client, key: Key, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr("kvcluster.client.channel.BEAT_S", 0.05)
+    monkeypatch.setattr("kvcluster.client.channel.KEEPALIVE_S", 0.05)
     async with await connect(proxy.url) as client:
         watcher = await client.watch(key("a"))
         proxy.is_swallowing = True
@@ -125,7 +125,7 @@ async def test_watch_leaves_a_connection_whose_pings_time_out(
 async def test_idle_watch_keeps_a_connection_whose_pings_are_acked(
     proxy: Proxy, remote: Client, key: Key, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr("kvcluster.client.channel.BEAT_S", 3600.0)
+    monkeypatch.setattr("kvcluster.client.channel.KEEPALIVE_S", 3600.0)
     async with await connect(proxy.url) as client:
         watcher = await client.watch(key("a"))
         channel = await client._pool.acquire()
@@ -133,8 +133,8 @@ async def test_idle_watch_keeps_a_connection_whose_pings_are_acked(
         channel.after_read = received.set
         for _ in range(10):
             received.clear()
-            channel._beat()
-            if channel._silent_beats == SILENT_BEATS_TO_PING:
+            channel._keepalive()
+            if channel._silent_intervals == SILENT_INTERVALS_TO_PING:
                 await received.wait()
         await remote.put(key("a"), b"1")
         assert await take_values(watcher, 1) == [1] and proxy.connections == 1

@@ -141,7 +141,7 @@ async def test_a_member_with_an_older_copy_of_its_directory_ends_and_says_why(tm
         shutil.rmtree(data / "m0")
         copy.rename(data / "m0")
         reason = "this member had acknowledged entry .* replaced by an older copy"
-        with pytest.raises(ClusterError, match=rf"(?s)member m0 ended with exit code 1:.*{reason}"):
+        with pytest.raises(ClusterError, match=rf"(?s)member m0 exited with code 1:.*{reason}"):
             await cluster.start_member("m0")
         row = (await cluster.status())[0]
         assert row.state == "exited" and re.search(reason, row.error)

@@ -388,7 +388,7 @@ async def test_the_error_of_a_member_that_fails_to_start_is_reported(tmp_path: P
     cluster = ProcessCluster(
         members=1, base_port=0, state_dir=tmp_path / "state", serve_args=["--heartbeat-interval", "0"]
     )
-    with pytest.raises(ClusterError, match=r"ended with exit code 2:\n.*--heartbeat-interval: 0 is not between"):
+    with pytest.raises(ClusterError, match=r"exited with code 2:\n.*--heartbeat-interval: 0 is not between"):
         await cluster.start()
     assert not (tmp_path / "state").exists()
 
@@ -416,7 +416,7 @@ async def test_the_end_of_a_member_is_noticed_on_systems_without_proc(tmp_path: 
 def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
     """Each process has a pipe, which ends it with its parent."""
     children = Children()
-    children.end_with_parent = True
+    children.exit_with_parent = True
     process = MemberProcess("m0", 0, "", "", "", str(tmp_path / "log"))
     open_files = []
     for _ in range(3):

@@ -84,7 +84,7 @@ def test_cancelled_logins_are_not_checked(guarded: Bench, held_threads: Threads)
         held_threads.finish_one()
         guarded.turn()
         checks += 1
-    assert honest.status == (0, "") and checks <= passwords.MAX_AT_ONCE + 1
+    assert honest.status == (0, "") and checks <= passwords.MAX_CONCURRENT + 1
 
 
 def test_logins_of_clients_alternate(guarded: Bench, held_threads: Threads) -> None:
@@ -92,11 +92,11 @@ def test_logins_of_clients_alternate(guarded: Bench, held_threads: Threads) -> N
     guarded.turn()
     honest = begin(guarded, "root", "r")
     guarded.turn()
-    for _ in range(passwords.MAX_AT_ONCE + 2):
+    for _ in range(passwords.MAX_CONCURRENT + 2):
         held_threads.finish_one()
         guarded.turn()
     assert honest.status == (0, "")
-    assert sum(call.status is not None for call in many) <= passwords.MAX_AT_ONCE + 1
+    assert sum(call.status is not None for call in many) <= passwords.MAX_CONCURRENT + 1
 
 
 def test_exception_of_a_password_check_fails_only_that_call(guarded: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -105,7 +105,7 @@ def test_exception_of_a_password_check_fails_only_that_call(guarded: Bench, monk
 
     with monkeypatch.context() as patches:
         patches.setattr(bcrypt, "checkpw", fail)
-        for number in range(passwords.MAX_AT_ONCE):
+        for number in range(passwords.MAX_CONCURRENT):
             assert begin_and_finish(guarded, f"client {number}") == (13, "internal error: MemoryError")
     assert begin_and_finish(guarded, "another client") == (0, "")
 

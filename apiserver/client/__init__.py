@@ -1,20 +1,21 @@
-"""A client for this API server, and for any other Kubernetes API server.
+"""An asyncio client for any Kubernetes API server, with informers, work queues and leader election.
 
-    transport       sends requests: over HTTP (http_transport), or to a server in the same process
-    client          reads and writes objects; raises StatusError
-    discovery       lists the resources that a server has
-    kubeconfig      reads a kubeconfig file
-    manifests       reads YAML and JSON files with objects; kustomize: builds kustomizations
-    models          converts the models of other Python clients to plain objects
-    objects         keys, controllers and conditions of objects
-    reflector       lists and watches one resource, and recovers from errors
-    informer        an indexed copy of a resource, with handlers for changes
-    work_queue      keys to reconcile, with back-off
-    leader_election lets one of several processes work at a time
-    events          records the Events that `kubectl describe` shows, and limits their number
-    timing          clocks with timers: the real time, or a time that a test sets
+    transport        the interface for sending requests: over HTTP (http_transport), or to an in-process server
+    client           reads and writes objects; raises StatusError
+    resources        resource names and their URL paths
+    discovery        API discovery
+    manifests        reads YAML and JSON manifests; kustomize builds kustomizations
+    models           converts the models of other Python clients to plain objects
+    objects          object keys, controller references and conditions
+    reflector        lists and watches one resource, and recovers from errors
+    informer         an indexed cache of a resource, with event handlers
+    work_queue       a rate-limited queue of keys to reconcile
+    leader_election  leader election with a Lease
+    events           records, aggregates and rate-limits Events
+    timing           clocks with timers
 
-A controller has informers whose handlers put keys into a work queue, and workers that reconcile one key at a time.
+A controller has informers whose handlers add keys to a work queue, and workers that reconcile one key at a time.
+Upstream: client-go.
 """
 
 from typing import TYPE_CHECKING
@@ -30,16 +31,16 @@ from apiserver.client.client import (
 )
 from apiserver.client.discovery import Discovery, ServedResource, discover
 from apiserver.client.events import EventRecorder, reference_to
-from apiserver.client.informer import Informer, InformerFactory, Store
-from apiserver.client.kustomize import find_parts, is_kustomization
+from apiserver.client.informer import Indexer, Informer, InformerFactory
+from apiserver.client.kustomize import find_included_directories, is_kustomization
 from apiserver.client.leader_election import LeaderElector
 from apiserver.client.manifests import MANIFEST_SUFFIXES, STDIN, ManifestError, Manifests, load_manifests, read_manifest
 from apiserver.client.models import Model, is_model
 from apiserver.client.objects import controller_of, is_deleting, is_finished, is_mirror, is_ready, key_of, split_key
-from apiserver.client.reflector import Reflector
+from apiserver.client.reflector import ListOptions, ObjectReceiver, Reflector
 from apiserver.client.resources import ResourceLike, ResourceName, path_of, resource_name
 from apiserver.client.timing import LoopClock, TimerClock, TimerHandle
-from apiserver.client.transport import Answer, LineStream, Transport
+from apiserver.client.transport import LineStream, Transport, TransportResponse
 from apiserver.client.work_queue import QueueClosedError, WorkQueue
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import find_condition
@@ -49,16 +50,53 @@ from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.client.http_transport import HttpTransport
-else:  # this module imports aiohttp, which takes longer than everything else
-    __getattr__ = lazy_getattr(__name__, http_transport=["HttpTransport"])
+else:  # imports aiohttp, which is slow to load
+    __getattr__ = lazy_getattr(__name__)
 
 __all__ = [
-    "INITIAL_EVENTS_END", "MANIFEST_SUFFIXES", "MIRROR", "STDIN", "Answer", "Client", "controller_of", "discover",
-    "Discovery", "EventRecorder", "find_condition", "find_parts", "HttpTransport", "Informer", "InformerFactory",
-    "is_deleting", "is_finished", "is_kustomization", "is_mirror", "is_model", "is_ready", "key_of", "Kubeconfig",
-    "KubeconfigError", "LeaderElector", "LineStream", "load_kubeconfig", "load_manifests", "LoopClock", "ManifestError",
-    "Manifests", "Model", "Object", "Objects", "path_of", "PropagationPolicy", "QueueClosedError", "read_manifest",
-    "reference_to", "Reflector", "resource_name", "ResourceLike", "ResourceName", "ServedResource",
-    "ServerUnreachableError", "split_key", "Store", "TimerClock", "TimerHandle", "Transport", "WatchEvent",
-    "WatchStream", "WorkQueue",
-]  # fmt: skip
+    "Client",
+    "Discovery",
+    "EventRecorder",
+    "HttpTransport",
+    "Indexer",
+    "Informer",
+    "InformerFactory",
+    "Kubeconfig",
+    "KubeconfigError",
+    "LeaderElector",
+    "LineStream",
+    "ListOptions",
+    "LoopClock",
+    "ManifestError",
+    "Manifests",
+    "Model",
+    "Object",
+    "ObjectReceiver",
+    "Objects",
+    "PropagationPolicy",
+    "QueueClosedError",
+    "Reflector",
+    "ResourceLike",
+    "ResourceName",
+    "ServedResource",
+    "ServerUnreachableError",
+    "TimerClock",
+    "TimerHandle",
+    "Transport",
+    "TransportResponse",
+    "WatchEvent",
+    "WatchStream",
+    "WorkQueue",
+    "controller_of",
+    "discover",
+    "find_condition",
+    "is_deleting",
+    "is_finished",
+    "is_ready",
+    "key_of",
+    "load_kubeconfig",
+    "load_manifests",
+    "reference_to",
+    "resource_name",
+    "split_key",
+]

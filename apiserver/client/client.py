@@ -1,14 +1,10 @@
-"""Reads and writes objects of an API server.
+"""The Kubernetes API client: reads, writes and watches objects of any resource.
 
-The client works with any Kubernetes API server, over any `Transport`. Objects are plain dicts, as decoded from JSON. Methods
-that write also accept the models of other clients (see `models`). Every method raises
+The client works with any Kubernetes API server, over any `Transport`. Objects are plain dicts, as decoded from JSON.
+Methods that write also accept the models of other clients (see `models`).
 
-    StatusError             the server rejected the request, or a watch sent an ERROR event; `reason` says why
-    ServerUnreachableError  there was no response
-    ValueError              an argument is not valid
-
-A request that gets status 429 with Retry-After is sent again after that time, up to ten times, as in client-go. No other request
-is repeated, because only the caller knows whether that is safe.
+A request that gets status 429 with Retry-After is retried after that delay, up to ten times, as in client-go. No other
+request is retried, because only the caller knows whether it is idempotent. Upstream: the dynamic client of client-go.
 """
 
 from __future__ import annotations
@@ -22,7 +18,7 @@ import orjson
 from apiserver.client.models import Model, as_object, encode_model
 from apiserver.client.resources import ResourceLike, path_of
 from apiserver.client.timing import LoopClock, TimerClock
-from apiserver.client.transport import Answer, LineStream, Pairs, Transport
+from apiserver.client.transport import LineStream, Pairs, Transport, TransportResponse
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 
@@ -51,16 +47,22 @@ INITIAL_EVENTS_END = "k8s.io/initial-events-end"
 
 
 class WatchEvent(NamedTuple):
-    """An event of a watch. type: ADDED, MODIFIED, DELETED or BOOKMARK. An ERROR event is raised as StatusError instead."""
+    """A watch event. An ERROR event is raised as `StatusError` instead.
+
+    Attributes:
+        type: ADDED, MODIFIED, DELETED or BOOKMARK.
+        object: The object that changed. That of a bookmark has only metadata.
+    """
 
     type: Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]
     object: Object
 
 
 class WatchStream:
-    """An open watch: `async for event in stream`, also in several loops, one after the other. It ends when the server ends it.
+    """An open watch, returned by `Client.watch`. Iterate over it with `async for` until the server closes it.
 
-    `async with await client.watch(…) as stream` closes it at the end of the block. `close` may be called at any time.
+    A later loop continues where an earlier one stopped. `async with await client.watch(…) as stream` closes the watch
+    when the block exits. `close` may be called at any time.
     """
 
     def __init__(self, stream: LineStream) -> None:
@@ -99,28 +101,25 @@ class WatchStream:
 
 
 class Client:
-    """A client of one server. `async with` closes its transport at the end.
+    """An asyncio client of one Kubernetes API server. `async with` closes its transport on exit.
 
-    Every method raises StatusError if the server rejects the request, ServerUnreachableError if it does not respond, and
-    ValueError for an argument that is not valid.
+    Use it to read, write and watch objects as plain dicts. A resource is named "pods" in the core group and
+    "apps/v1/deployments" in any other group, including that of a CRD.
 
-    clock       measures the waits that the server asks for (Retry-After)
-    user_agent  sent with each request; the part before the slash becomes the manager in managedFields. "": the transport's
+    Every method raises `StatusError` if the server rejects the request (`reason` says why), `ServerUnreachableError` if
+    there is no response, and `ValueError` for an invalid argument.
 
-    Arguments of several methods:
+    Args:
+        transport: Sends the requests, over HTTP or to an in-process server.
+        clock: Times the delays that the server requests with Retry-After. Defaults to the system clock.
+        user_agent: Sent with each request. The name before the slash is the default field manager. Defaults to the
+            transport's user agent.
 
-    resource            "pods" for the core group, "apps/v1/deployments" for others
-    name, namespace     of the object; namespace None: a resource without namespaces, or for lists and watches all namespaces
-    obj                 the whole object, with its metadata
-    subresource         such as "status"
-    label_selector      as for `kubectl get --selector`
-    field_selector      as for `kubectl get --field-selector`
-    resource_version    reads the state at this version or a newer one; "": the newest
-    metadata_only       the server leaves out everything but the metadata
-    field_manager       the owner of the fields that are set; "": the user agent
-    dry_run             the server only checks the request
-    grace_period_s      time that the containers of a pod have to end; None: the pod's own
-    propagation_policy  what happens to dependents: "Background", "Foreground" or "Orphan"
+    Example:
+
+        await client.create("configmaps", {"metadata": {"name": "settings"}, "data": {"mode": "fast"}}, "default")
+        settings = await client.get("configmaps", "settings", "default")
+        assert settings["data"] == {"mode": "fast"}
     """
 
     def __init__(self, transport: Transport, *, clock: TimerClock | None = None, user_agent: str = "") -> None:
@@ -129,10 +128,10 @@ class Client:
         self._headers = [("User-Agent", user_agent)] if user_agent else []
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self.on_warning: Callable[[str], object] | None = None
-        """Called with the text of each warning that the server adds to a response."""
+        """Called with the message of each Warning header in a response."""
 
     def acting_as(self, user_agent: str) -> Client:
-        """A client with the same transport, for another part of this program."""
+        """Returns a client that shares this transport and sends another user agent, for another component."""
         return Client(self.transport, clock=self._clock, user_agent=user_agent)
 
     async def __aenter__(self) -> Client:
@@ -146,14 +145,31 @@ class Client:
     async def get(
         self, resource: Named, name: str, namespace: str | None = None, *, resource_version: str = ""
     ) -> Object:
-        """Returns the object. Raises StatusError NotFound."""
+        """Returns one object.
+
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            name: The object's name.
+            namespace: The object's namespace. None for a cluster-scoped resource.
+            resource_version: Reads a state that is not older than this version. Defaults to the latest state.
+
+        Raises:
+            StatusError: NotFound if the object does not exist.
+        """
         query = _pairs(resourceVersion=resource_version)
         return await self._call("GET", path_of(resource, namespace, name), query)
 
     async def get_subresource(
         self, resource: Named, name: str, subresource: str, namespace: str | None = None
     ) -> Object:
-        """Reads a subresource that is an object: "scale" or "status"."""
+        """Returns a subresource that is itself an object.
+
+        Args:
+            resource: Such as "apps/v1/deployments".
+            name: The name of the parent object.
+            subresource: "scale" or "status".
+            namespace: The parent's namespace. None for a cluster-scoped resource.
+        """
         return await self._call("GET", path_of(resource, namespace, name, subresource))
 
     async def list(
@@ -169,10 +185,21 @@ class Client:
         resource_version_match: Literal["", "Exact", "NotOlderThan"] = "",
         metadata_only: bool = False,
     ) -> Object:
-        """The List object as the server sends it: `items`, and `metadata` with resourceVersion and continue.
+        """Sends one list request. Use `list_all` to follow the pages automatically.
 
-        limit: of items in this page; 0: all. continue_token: `metadata.continue` of the page before. resource_version_match:
-        "Exact" or "NotOlderThan".
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            namespace: The namespace to list. None for all namespaces, or for a cluster-scoped resource.
+            label_selector: As for `kubectl get --selector`.
+            field_selector: As for `kubectl get --field-selector`.
+            limit: The maximum number of items in the page. 0 means no limit.
+            continue_token: `metadata.continue` of the previous page.
+            resource_version: Reads a state that is not older than this version. Defaults to the latest state.
+            resource_version_match: How the server interprets `resource_version`.
+            metadata_only: Requests PartialObjectMetadata instead of whole objects.
+
+        Returns:
+            The List object as the server sends it: `items`, and `metadata` with `resourceVersion` and `continue`.
         """
         query = _pairs(
             labelSelector=label_selector,
@@ -195,12 +222,20 @@ class Client:
         page_size: int = PAGE_SIZE,
         metadata_only: bool = False,
     ) -> tuple[Objects, str]:
-        """Returns all items and the list's resourceVersion, read in pages of the same revision.
+        """Lists all objects, in pages of one consistent snapshot.
 
-        If that revision is compacted between two pages (410), the whole list is read again without pages, as client-go does.
-        Items get the kind and apiVersion, which the server leaves out in a List.
+        If the snapshot is compacted between two pages (410), the list is retried without pagination, as in client-go.
 
-        page_size: the number of items in a page.
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            namespace: The namespace to list. None for all namespaces, or for a cluster-scoped resource.
+            label_selector: As for `kubectl get --selector`.
+            field_selector: As for `kubectl get --field-selector`.
+            page_size: The number of items per request.
+            metadata_only: Requests PartialObjectMetadata instead of whole objects.
+
+        Returns:
+            The items and the list's resourceVersion. Items get the `kind` and `apiVersion` that a List omits.
         """
         items: Objects = []
         token, limit = "", page_size
@@ -239,14 +274,27 @@ class Client:
         metadata_only: bool = False,
         initial_events: bool = False,
     ) -> WatchStream:
-        """Opens a watch, whose events are read with `async for`.
+        """Opens a watch. Use an `Informer` instead to resume automatically after errors.
 
-        resource_version: "": first the existing objects as ADDED; "N": changes after N. bookmarks: the server sends its newest
-        version from time to time. timeout_s: the server ends the watch after this time; 0: after a time of its choice.
-        initial_events: first the existing objects (not older than resource_version) as ADDED, then a BOOKMARK with the annotation
-        INITIAL_EVENTS_END, then changes. A server without this feature rejects it as Invalid.
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            namespace: The namespace to watch. None for all namespaces, or for a cluster-scoped resource.
+            resource_version: Watches the changes after this version. By default, the existing objects come first, as
+                ADDED.
+            label_selector: As for `kubectl get --selector`.
+            field_selector: As for `kubectl get --field-selector`.
+            bookmarks: Asks for periodic BOOKMARK events with the latest resourceVersion.
+            timeout_s: Seconds after which the server closes the watch. With 0, the server chooses.
+            metadata_only: Requests PartialObjectMetadata instead of whole objects.
+            initial_events: Requests a streaming list: the existing objects (not older than `resource_version`) as
+                ADDED, then a BOOKMARK with the annotation `k8s.io/initial-events-end`, then changes.
 
-        Raises StatusError if the server rejects the watch (410 Expired for a resourceVersion that is no longer kept).
+        Returns:
+            The open stream, to read with `async for`.
+
+        Raises:
+            StatusError: Expired (410) if `resource_version` is too old. Invalid if `initial_events` is set and the
+                server does not support streaming lists.
         """
         query = _pairs(
             watch="true",
@@ -264,9 +312,13 @@ class Client:
     async def raw(
         self, path: str, *, method: HttpMethod = "GET", accept: str = "", query: Mapping[str, str] = {}
     ) -> Object:
-        """A request for any path with a JSON response: "/version", "/apis", "/api/v1".
+        """Requests any path that has a JSON response, and returns the decoded body.
 
-        method: of HTTP. accept: the media type of the response. query: empty values are left out.
+        Args:
+            path: Such as "/version", "/apis" or "/api/v1".
+            method: The HTTP method.
+            accept: The value of the Accept header.
+            query: The query parameters. Empty values are omitted.
         """
         return await self._call(method, path, _pairs(**query), headers=(("Accept", accept),) if accept else ())
 
@@ -281,7 +333,18 @@ class Client:
         dry_run: bool = False,
         field_manager: str = "",
     ) -> Object:
-        """Returns the stored object. namespace: by default the object's own. Raises StatusError AlreadyExists, Invalid, …"""
+        """Creates an object, and returns it as stored.
+
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            obj: The object, with its metadata.
+            namespace: Defaults to the object's `metadata.namespace`.
+            dry_run: Validates the request without storing anything.
+            field_manager: The owner of the fields that are set. Defaults to the user agent.
+
+        Raises:
+            StatusError: AlreadyExists if the name is taken. Invalid if validation fails.
+        """
         obj = as_object(obj)
         query = _pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
         return await self._call("POST", path_of(resource, namespace or _namespace(obj)), query, obj)
@@ -289,17 +352,41 @@ class Client:
     async def update(
         self, resource: Named, obj: Object | Model, *, dry_run: bool = False, field_manager: str = ""
     ) -> Object:
-        """Replaces the whole object (PUT). Raises StatusError Conflict if its resourceVersion is not the stored one."""
+        """Replaces an object (PUT), and returns it as stored.
+
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            obj: The whole object, with its metadata.
+            dry_run: Validates the request without storing anything.
+            field_manager: The owner of the fields that change. Defaults to the user agent.
+
+        Raises:
+            StatusError: Conflict if the object's resourceVersion is not the stored one.
+        """
         obj = as_object(obj)
         query = _pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj)), query, obj)
 
     async def update_status(self, resource: Named, obj: Object | Model) -> Object:
-        """Replaces the status only (PUT of /status). Raises StatusError Conflict as `update` does."""
+        """Replaces the status of an object (PUT of /status), and returns the object as stored.
+
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            obj: The whole object, with the new status.
+
+        Raises:
+            StatusError: Conflict if the object's resourceVersion is not the stored one.
+        """
         return await self.update_subresource(resource, obj, "status")
 
     async def update_subresource(self, resource: Named, obj: Object | Model, subresource: str) -> Object:
-        """PUT of a subresource that is an object: "scale" or "status". obj: has the name of the object that it belongs to."""
+        """Replaces a subresource that is itself an object (PUT), and returns it as stored.
+
+        Args:
+            resource: Such as "apps/v1/deployments".
+            obj: The new subresource. Its metadata names the parent object.
+            subresource: "scale" or "status".
+        """
         obj = as_object(obj)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj), subresource), (), obj)
 
@@ -316,10 +403,18 @@ class Client:
         force: bool = False,
         dry_run: bool = False,
     ) -> Object:
-        """Changes an object, and returns it.
+        """Patches an object, and returns it as stored.
 
-        patch: the fields that change; for "json", a list of operations. patch_type: "merge", "strategic" (built-in kinds), "json"
-        or "apply" (server-side). force: takes fields from other managers, for "apply".
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            name: The object's name.
+            patch: The fields to change. For a JSON patch, a list of operations.
+            namespace: The object's namespace. None for a cluster-scoped resource.
+            patch_type: JSON merge patch, strategic merge patch (built-in kinds only), JSON patch or server-side apply.
+            subresource: Such as "status". Defaults to the object itself.
+            field_manager: The owner of the fields that are set. Defaults to the user agent.
+            force: For server-side apply, takes over conflicting fields from other managers.
+            dry_run: Validates the request without storing anything.
         """
         media_type = PATCH_MEDIA_TYPES.get(patch_type)
         if media_type is None:
@@ -338,9 +433,18 @@ class Client:
         dry_run: bool = False,
         subresource: str = "",
     ) -> Object:
-        """Server-side apply: sets the fields in `obj`, and makes `field_manager` their owner.
+        """Creates or updates an object with server-side apply, and returns it as stored.
 
-        Raises StatusError Conflict if another manager owns one of the fields, unless `force` is set.
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            obj: The fields to set, with `apiVersion`, `kind` and the object's name.
+            field_manager: The manager that will own these fields.
+            force: Takes over conflicting fields from other managers.
+            dry_run: Validates the request without storing anything.
+            subresource: Such as "status". Defaults to the object itself.
+
+        Raises:
+            StatusError: Conflict if another manager owns one of the fields and `force` is not set.
         """
         obj = as_object(obj)
         metadata = {k: v for k, v in obj["metadata"].items() if k != "managedFields"}
@@ -365,7 +469,15 @@ class Client:
         *,
         patch_type: PatchType = "strategic",
     ) -> Object:
-        """Changes the status of an object, as `patch` does with patch_type."""
+        """Patches the status subresource, and returns the object as stored.
+
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            name: The object's name.
+            patch: The fields to change, such as `{"status": {"phase": "Running"}}`.
+            namespace: The object's namespace. None for a cluster-scoped resource.
+            patch_type: The format of `patch`. Custom resources do not support the default, "strategic".
+        """
         return await self.patch(resource, name, patch, namespace, patch_type=patch_type, subresource="status")
 
     async def delete(
@@ -379,9 +491,22 @@ class Client:
         resource_version: str = "",
         propagation_policy: PropagationPolicy = "",
     ) -> Object:
-        """Deletes an object. Returns a Status; or the object, if finalizers or a grace period delay its deletion.
+        """Deletes an object.
 
-        uid, resource_version: preconditions; StatusError Conflict if the stored object has others.
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            name: The object's name.
+            namespace: The object's namespace. None for a cluster-scoped resource.
+            grace_period_s: Seconds that a pod's containers get to terminate. Defaults to the pod's own grace period.
+            uid: A precondition: the UID that the object must have.
+            resource_version: A precondition: the resourceVersion that the object must have.
+            propagation_policy: What happens to dependents. Defaults to the policy of the resource.
+
+        Returns:
+            A Status, or the object if finalizers or a grace period delay its deletion.
+
+        Raises:
+            StatusError: NotFound if the object does not exist. Conflict if a precondition fails.
         """
         options = _delete_options(grace_period_s, uid, resource_version, propagation_policy)
         return await self._call("DELETE", path_of(resource, namespace, name), (), options)
@@ -396,7 +521,16 @@ class Client:
         grace_period_s: int | None = None,
         propagation_policy: PropagationPolicy = "",
     ) -> Object:
-        """Deletes all objects that the selectors match; without selectors, all of the namespace. Returns their List."""
+        """Deletes all objects that match the selectors, and returns their List. Without selectors, all objects match.
+
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            namespace: The objects' namespace. None for a cluster-scoped resource.
+            label_selector: As for `kubectl get --selector`.
+            field_selector: As for `kubectl get --field-selector`.
+            grace_period_s: Seconds that a pod's containers get to terminate. Defaults to the pod's own grace period.
+            propagation_policy: What happens to dependents. Defaults to the policy of the resource.
+        """
         query = _pairs(labelSelector=label_selector, fieldSelector=field_selector)
         options = _delete_options(grace_period_s, "", "", propagation_policy)
         return await self._call("DELETE", path_of(resource, namespace), query, options)
@@ -404,16 +538,31 @@ class Client:
     # ------------------------------------------------------------------------------------------------ subresources
 
     async def scale(self, resource: Named, name: str, namespace: str | None, replicas: int) -> Object:
-        """Sets spec.replicas through the scale subresource."""
+        """Sets `spec.replicas` through the scale subresource, and returns the Scale.
+
+        Args:
+            resource: Such as "apps/v1/deployments".
+            name: The object's name.
+            namespace: The object's namespace. None for a cluster-scoped resource.
+            replicas: The desired number of replicas.
+        """
         patch = {"spec": {"replicas": replicas}}
         return await self.patch(resource, name, patch, namespace, subresource="scale")
 
     async def bind(
         self, name: str, namespace: str, node: str, *, uid: str = "", annotations: Mapping[str, str] = {}
     ) -> Object:  # noqa: B006
-        """Binds a pod to a node, and adds the annotations to the pod.
+        """Binds a pod to a node, as a scheduler does.
 
-        Raises StatusError Conflict if the pod has a node already or another uid.
+        Args:
+            name: The pod's name.
+            namespace: The pod's namespace.
+            node: The node's name.
+            uid: A precondition: the UID that the pod must have.
+            annotations: Added to the pod in the same write.
+
+        Raises:
+            StatusError: Conflict if the pod is already bound or has another UID.
         """
         metadata: Object = {"name": name, "namespace": namespace}
         if uid:
@@ -429,7 +578,16 @@ class Client:
         return await self._call("POST", path_of("pods", namespace, name, "binding"), (), binding)
 
     async def evict(self, name: str, namespace: str, *, grace_period_s: int | None = None) -> Object:
-        """Evicts a pod. Raises StatusError TooManyRequests if a disruption budget does not allow it now."""
+        """Evicts a pod through the Eviction API, which respects PodDisruptionBudgets.
+
+        Args:
+            name: The pod's name.
+            namespace: The pod's namespace.
+            grace_period_s: Seconds that the containers get to terminate. Defaults to the pod's own grace period.
+
+        Raises:
+            StatusError: TooManyRequests if a PodDisruptionBudget does not allow the eviction now.
+        """
         eviction: Object = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -440,9 +598,15 @@ class Client:
         return await self._call("POST", path_of("pods", namespace, name, "eviction"), (), eviction)
 
     async def request_token(self, pod: Object, *, audience: str = "", duration_s: int = 3600) -> Object:
-        """Issues a token for the pod's service account that is valid while the pod exists. Returns the TokenRequest's status.
+        """Requests a service account token that is bound to a pod, and valid only while the pod exists.
 
-        audience: whom the token is for; "": the API server. duration_s: the time for which it is valid.
+        Args:
+            pod: The pod, as stored.
+            audience: The token's audience. Defaults to the API server.
+            duration_s: The token's lifetime in seconds.
+
+        Returns:
+            The status of the TokenRequest, with `token` and `expirationTimestamp`.
         """
         metadata, account = pod["metadata"], pod["spec"].get("serviceAccountName") or "default"
         bound = {"apiVersion": "v1", "kind": "Pod", "name": metadata["name"], "uid": metadata["uid"]}
@@ -453,7 +617,11 @@ class Client:
         return status
 
     async def finalize(self, namespace: Object) -> Object:
-        """Writes the spec.finalizers of a Namespace (PUT of /finalize)."""
+        """Writes the `spec.finalizers` of a Namespace (PUT of /finalize), and returns the Namespace.
+
+        Args:
+            namespace: The whole Namespace object, with the finalizers that remain.
+        """
         return await self._call("PUT", path_of("namespaces", None, _name(namespace), "finalize"), (), namespace)
 
     async def logs(
@@ -467,10 +635,19 @@ class Client:
         tail: int | None = None,
         timestamps: bool = False,
     ) -> AsyncGenerator[str, None]:
-        """Yields the lines of a container's log; with `follow`, until the container ends. Use `aclose()` to stop early.
+        """Reads a container's log. Call `aclose()` on the generator to stop early.
 
-        container: needed if the pod has several. previous: the log of the container before its restart. tail: only this number of
-        lines, the last ones. timestamps: each line begins with its time.
+        Args:
+            name: The pod's name.
+            namespace: The pod's namespace.
+            container: The container's name. Required if the pod has several.
+            follow: Streams new lines until the container exits.
+            previous: Reads the log from before the container's last restart.
+            tail: Starts with this many of the last lines. Defaults to all lines.
+            timestamps: Prefixes each line with its timestamp.
+
+        Yields:
+            The lines, without line endings.
         """
         query = _pairs(
             container=container,
@@ -503,21 +680,21 @@ class Client:
         payload = b"" if body is None else orjson.dumps(body, encode_model, orjson.OPT_PASSTHROUGH_DATACLASS)
         sent = [*self._headers, *(headers or (_JSON if payload else ()))]
         for attempt in range(MAX_THROTTLED_RETRIES + 1):
-            answer = await self.transport.request(method, path, query=query, headers=sent, body=payload)
-            if answer.status != 429 or attempt == MAX_THROTTLED_RETRIES:
+            response = await self.transport.request(method, path, query=query, headers=sent, body=payload)
+            if response.status != 429 or attempt == MAX_THROTTLED_RETRIES:
                 break
-            retry_after_s = _retry_after_s(answer)
+            retry_after_s = _retry_after_s(response)
             if retry_after_s is None:
                 break
             await self._clock.sleep(retry_after_s)
         if self.on_warning is not None:
-            for text in _WARNING.findall(answer.headers.get("Warning", "")):
+            for text in _WARNING.findall(response.headers.get("Warning", "")):
                 self.on_warning(re.sub(r"\\(.)", r"\1", text))
-        decoded = _decode(answer.body)
-        if answer.status >= 300:
-            raise _status_error(answer.status, decoded, answer.body)
+        decoded = _decode(response.body)
+        if response.status >= 300:
+            raise _status_error(response.status, decoded, response.body)
         if not isinstance(decoded, dict):
-            raise StatusError(500, "InternalError", f"{method} {path}: the server's answer is not a JSON object")
+            raise StatusError(500, "InternalError", f"{method} {path}: the response is not a JSON object")
         return decoded
 
 
@@ -569,8 +746,8 @@ def _decode(body: bytes) -> Any:
         return None
 
 
-def _retry_after_s(answer: Answer) -> float | None:
-    headers = {name.lower(): value for name, value in answer.headers.items()}
+def _retry_after_s(response: TransportResponse) -> float | None:
+    headers = {name.lower(): value for name, value in response.headers.items()}
     try:
         return max(float(headers["retry-after"]), 0.0)
     except (KeyError, ValueError):
@@ -597,7 +774,7 @@ _REASONS = {
 
 
 def _status_error(code: int, status: Any, body: bytes) -> StatusError:
-    """The error in a Status body; for any other body (such as a proxy's page), one made from the HTTP status."""
+    """Returns the error in a Status body. For any other body, such as a proxy's error page, uses the HTTP status."""
     if isinstance(status, dict) and status.get("kind") == "Status":
         return StatusError(
             status.get("code") or code,
@@ -605,5 +782,5 @@ def _status_error(code: int, status: Any, body: bytes) -> StatusError:
             status.get("message") or "",
             status.get("details"),
         )
-    text = body[:512].decode("utf-8", "replace").strip() or f"the server answered {code}"
+    text = body[:512].decode("utf-8", "replace").strip() or f"the server responded with {code}"
     return StatusError(code, _REASONS.get(code, "Unknown"), text)

@@ -1,8 +1,8 @@
-"""Lists the resources of a server, from two aggregated documents if the server supports them, else from one per group version.
+"""API discovery: lists a server's resources, with aggregated discovery or else one request per group version.
 
-The order of groups and their preferred versions are the server's. Subresources are left out. Group versions that are stale or
-cannot be read are named in `failed`, so that one broken extension does not hide the others.
-Source of the rule that both documents must be aggregated: client-go discovery_client.go.
+The server determines the order of groups and their preferred versions. Subresources are omitted. Group versions that
+are stale or unreadable are listed in `failed`, so that one broken aggregated API does not hide the others. Both /api
+and /apis must be aggregated, as upstream requires. Upstream: client-go discovery/discovery_client.go.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class ServedResource(NamedTuple):
     namespaced: bool
     verbs: frozenset[str]
     # The singular name and the short names.
-    nicknames: frozenset[str] = frozenset()
+    aliases: frozenset[str] = frozenset()
 
     @property
     def api_version(self) -> str:
@@ -33,7 +33,7 @@ class ServedResource(NamedTuple):
 
 
 class Discovery(NamedTuple):
-    """The resources, in the server's order. failed: "group/version: reason" for each document that could not be read."""
+    """The result of discovery: resources in the server's order, and "group/version: reason" for each failure."""
 
     resources: list[ServedResource]
     failed: list[str]
@@ -52,7 +52,7 @@ class Discovery(NamedTuple):
         """The first resource with this name, in any form that kubectl accepts, such as "deploy" or "deployments.apps"."""
         name, _, group = text.lower().partition(".")
         for resource in self.resources:
-            if (name == resource.name.plural or name in resource.nicknames) and group in ("", resource.name.group):
+            if (name == resource.name.plural or name in resource.aliases) and group in ("", resource.name.group):
                 return resource
         return None
 

@@ -1,10 +1,9 @@
-"""Records core/v1 Events, which tell users what happened to an object.
+"""The event recorder: writes core/v1 Events in the background, with aggregation and rate limiting.
 
-`EventRecorder.event` neither waits nor fails. It queues events (at most MAX_QUEUED; further ones are dropped, with a warning in
-the log), and a background task writes them while there are any. An event that repeats the same message about the same object
-increases the `count` of the queued Event, or of the existing one as long as the recorder remembers it. Similar events are
-combined, and events are dropped if there are too many about one object. While the server cannot be reached, writing is tried
-again every RETRY_S. Source of the rules: client-go tools/record.
+`EventRecorder.event` never blocks or fails. It queues up to MAX_QUEUED events and drops further ones with a warning. A
+duplicate (the same message about the same object) increments the `count` of the queued Event, or of the stored one
+while the recorder remembers it. Similar events are aggregated, and a spam filter limits the events per object. While
+the server is unreachable, writes are retried every RETRY_S. Upstream: client-go tools/record.
 """
 
 from __future__ import annotations
@@ -23,8 +22,8 @@ from apiserver.objects.meta import format_micro_time, format_time
 log = logging.getLogger(__name__)
 
 MAX_QUEUED = 10_000
-MAX_AT_ONCE = 64
-"""As many as the scheduler binds at a time. With fewer, its events are late, and dropped in the end."""
+MAX_CONCURRENT_WRITES = 64
+"""Matches the scheduler's concurrent binds. With fewer writes, its events fall behind and are eventually dropped."""
 MAX_MESSAGE = 1024
 ATTEMPTS = 12
 RETRY_S = 10.0
@@ -41,10 +40,15 @@ class _Queued:
 
 
 class EventRecorder:
-    """Writes Events in the background. component: shown in the From column of `kubectl describe`.
+    """Writes Events in the background.
 
-    instance: which process of the component writes. Its events have the newer form: `eventTime` and `series` instead of a count,
-    two times and a source. In Kubernetes, the scheduler writes this form and the controllers the older one.
+    Args:
+        client: Sends the requests.
+        component: The reporting component, shown in the From column of `kubectl describe`.
+        clock: Supplies timestamps and retry timers. Defaults to the system clock.
+        instance: The reporting instance. If set, Events have the newer form, with `eventTime` and `series` instead of
+            `count`, two timestamps and `source`. Upstream's scheduler writes the newer form, and its controllers the
+            older one.
     """
 
     def __init__(self, client: Client, *, component: str, clock: TimerClock | None = None, instance: str = "") -> None:
@@ -53,7 +57,7 @@ class EventRecorder:
         self._instance = instance
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._queue: OrderedDict[Key, _Queued] = OrderedDict()
-        self._aggregator = Aggregator()
+        self._aggregator = EventAggregator()
         self._spam = SpamFilter()
         self._known: OrderedDict[Key, tuple[str, int]] = OrderedDict()  # name and count
         self._writer: asyncio.Task[None] | None = None
@@ -63,9 +67,15 @@ class EventRecorder:
     def event(
         self, obj: Object, type: str, reason: str, message: str, *, action: str = "", field_path: str = ""
     ) -> None:
-        """Queues an event about `obj`. type: "Normal" or "Warning". reason: a CamelCase word for programs.
+        """Queues an Event. It never blocks, and drops the Event if the queue is full.
 
-        field_path: the part of the object that it is about, such as "spec.containers{web}".
+        Args:
+            obj: The involved object.
+            type: "Normal" or "Warning".
+            reason: A machine-readable reason in CamelCase.
+            message: A human-readable description. It is truncated to 1024 characters.
+            action: The action that was taken or that failed.
+            field_path: The involved field, such as "spec.containers{web}".
         """
         if len(self._queue) >= MAX_QUEUED:
             if not self._dropping:
@@ -147,9 +157,9 @@ class EventRecorder:
             self._writer = None
 
     def _next_events(self) -> list[tuple[Key, _Queued]]:
-        """Takes up to MAX_AT_ONCE events about different objects, so that those about one object are stored in their order."""
+        """Takes a batch of events about distinct objects, so that the events of one object are stored in order."""
         taken: dict[Key, tuple[Key, _Queued]] = {}
-        while self._queue and len(taken) < MAX_AT_ONCE:
+        while self._queue and len(taken) < MAX_CONCURRENT_WRITES:
             key = next(iter(self._queue))
             about = key[:4]
             if about in taken:
@@ -169,7 +179,7 @@ class EventRecorder:
                 continue
             except StatusError as error:
                 if error.reason == "AlreadyExists" and not may_be_written:
-                    # While the time stands still, another recorder chooses the same names.
+                    # While a virtual clock stands still, another recorder generates the same names.
                     event["metadata"]["name"] = self._new_name(event["involvedObject"]["name"])
                     continue
                 # For example, a namespace that is being deleted accepts no events.
@@ -225,10 +235,11 @@ Key = tuple[str, ...]
 V = TypeVar("V")
 
 
-class Aggregator:
-    """Combines similar events about an object.
+class EventAggregator:
+    """Aggregates similar events about an object.
 
-    From the SIMILAR-th different message with one reason on, all become one Event, with the latest message after PREFIX.
+    Once there are SIMILAR distinct messages with one reason, further ones become one Event: PREFIX and the latest
+    message.
     """
 
     def __init__(self) -> None:

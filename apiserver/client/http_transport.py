@@ -1,4 +1,4 @@
-"""Sends requests over HTTP, with aiohttp."""
+"""The client's HTTP transport, built on aiohttp."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from urllib.parse import urlencode, urlsplit
 
 import aiohttp
 
-from apiserver.client.transport import Answer, LineStream, Pairs
+from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
 from kvcluster.kubeconfig import Kubeconfig
@@ -22,23 +22,28 @@ CONNECT_TIMEOUT_S = 10.0
 WATCH_GRACE_S = 30.0
 
 
-class HttpAnswer(NamedTuple):
+class HttpResponse(NamedTuple):
     status: int
     headers: Mapping[str, str]
     body: bytes
 
 
 class HttpTransport:
-    """Sends requests over HTTP/1.1 with keep-alive. Every open stream uses a connection of its own.
+    """Sends requests over HTTP/1.1 with keep-alive. Each open stream uses its own connection.
 
-    url                "http://127.0.0.1:8001" or "https://…", optionally with a path prefix
-    token              sent as a bearer token
-    ssl_context        for https; None: the system's certificate authorities
-    user_agent         sent with every request, unless the caller has one
-    request_timeout_s  of every request that is no stream
-    watch_grace_s      how long after its timeoutSeconds a watch is given up; the server ends it before, unless it has vanished
+    Use it to connect a `Client` to a server in another process. Proxy variables and netrc are ignored.
 
-    Proxy settings and netrc of the environment are ignored. Raises ValueError for an invalid URL.
+    Args:
+        url: Such as "http://127.0.0.1:8001" or "https://…", optionally with a path prefix.
+        token: A bearer token.
+        ssl_context: The TLS settings for https. Defaults to the system's CAs.
+        user_agent: Sent with every request that has no User-Agent of its own.
+        request_timeout_s: The timeout of non-streaming requests, in seconds.
+        watch_grace_s: Seconds after a watch's `timeoutSeconds` at which the client gives up. A live server closes the
+            watch before that.
+
+    Raises:
+        ValueError: The URL is invalid.
     """
 
     def __init__(
@@ -75,7 +80,7 @@ class HttpTransport:
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
-    ) -> Answer:
+    ) -> TransportResponse:
         try:
             async with self._open().request(
                 method,
@@ -87,11 +92,11 @@ class HttpTransport:
                 allow_redirects=False,
             ) as response:
                 received = response.headers.copy()
-                if "Warning" in received:  # kube-apiserver repeats the header
+                if "Warning" in received:  # kube-apiserver sends one header per warning
                     received["Warning"] = ", ".join(received.getall("Warning"))
-                return HttpAnswer(response.status, received, await response.read())
+                return HttpResponse(response.status, received, await response.read())
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"{method} {self._base}{path}: {_text_of(error)}") from error
+            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe(error)}") from error
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
         limit_s = next((float(value) + self._watch_grace_s for name, value in query if name == "timeoutSeconds"), None)
@@ -105,7 +110,7 @@ class HttpTransport:
                 allow_redirects=False,
             )
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"{method} {self._base}{path}: {_text_of(error)}") from error
+            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe(error)}") from error
         return _HttpStream(response)
 
     async def close(self) -> None:
@@ -115,7 +120,7 @@ class HttpTransport:
             self._session = None
 
     def _open(self) -> aiohttp.ClientSession:
-        # Created late, because a session belongs to the event loop that runs at that time.
+        # Created lazily, because a session is bound to the running event loop.
         if self._session is None:
             connector = aiohttp.TCPConnector(limit=0)
             self._session = aiohttp.ClientSession(
@@ -145,11 +150,11 @@ class _HttpStream:
             async for line in split_lines(self._response.content.iter_any()):
                 yield line
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"the response was interrupted: {_text_of(error)}") from error
+            raise ServerUnreachableError(f"the response was interrupted: {_describe(error)}") from error
 
     async def close(self) -> None:
         self._response.close()
 
 
-def _text_of(error: BaseException) -> str:
+def _describe(error: BaseException) -> str:
     return str(error) or type(error).__name__

@@ -1,13 +1,13 @@
-"""A local, indexed copy of a resource, kept up to date by one watch, that calls handlers for every change.
+"""Shared informers: an indexed local cache of a resource, kept up to date by one watch, with event handlers.
 
-Handlers are plain functions, called synchronously and in the order of the changes: on_add before on_update, on_delete last.
-After an interrupted watch, the new list is compared with the copy: handlers get the differences (several changes may become
-one), and nothing twice. A handler added later first gets all existing objects as on_add.
+Handlers are plain functions, called synchronously and in the order of the changes: on_add before on_update, on_delete
+last. After an interrupted watch, the relist is compared with the cache. Handlers get the differences (several changes
+may be coalesced), and nothing twice. A handler that is added later first gets all existing objects as on_add.
 
-Objects in the store are shared: never change them, copy them first.
+Cached objects are shared: copy them before changing them.
 
-`InformerFactory` returns the same informer for the same resource, namespace and selectors, so that controllers share watches.
-Modelled on client-go tools/cache/shared_informer.go.
+`InformerFactory` returns the same informer for the same resource, namespace and selectors, so that controllers share
+watches. Upstream: client-go tools/cache/shared_informer.go.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Any, Unpack
 
 from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
-from apiserver.client.reflector import Reflector, Selection
+from apiserver.client.reflector import ListOptions, Reflector
 from apiserver.client.resources import resource_name
 from apiserver.client.timing import LoopClock, TimerClock
 
@@ -43,8 +43,8 @@ def index_by_owner(obj: Object) -> Iterable[str]:
     return [reference["uid"] for reference in obj["metadata"].get("ownerReferences") or ()]
 
 
-class Store:
-    """Objects by key, with indexes."""
+class Indexer:
+    """An informer's cache: objects by key, with indexes."""
 
     def __init__(self) -> None:
         self._objects: dict[str, Object] = {}
@@ -113,7 +113,18 @@ class Store:
 
 
 class Informer:
-    """One watch, one store, any number of handlers. It works while `run` runs, usually through an InformerFactory."""
+    """A cache of one resource that a watch keeps up to date, with any number of event handlers.
+
+    Use it to read objects without requests, and to react to changes. It is active while `run` runs; usually an
+    `InformerFactory` creates and runs it. Cached objects are shared: copy them before changing them.
+
+    Args:
+        client: Sends the list and watch requests.
+        resource: Such as "pods" or "apps/v1/deployments".
+        clock: Times the backoff after errors. Defaults to the system clock.
+        random: Returns a number in [0, 1), for jitter.
+        **selection: `namespace`, `label_selector`, `field_selector` and `metadata_only`, as for `Client.watch`.
+    """
 
     def __init__(
         self,
@@ -121,10 +132,10 @@ class Informer:
         resource: Named,
         clock: TimerClock | None = None,
         random: Callable[[], float] = Random(0).random,
-        **selection: Unpack[Selection],
+        **selection: Unpack[ListOptions],
     ) -> None:
         self.resource = resource_name(resource)
-        self.store = Store()
+        self.store = Indexer()
         self._on_add: Handlers = []
         self._on_update: Handlers = []
         self._on_delete: Handlers = []
@@ -135,15 +146,15 @@ class Informer:
     # ------------------------------------------------------------------------------------------------ reading
 
     def get(self, name: str, namespace: str = "") -> Object | None:
-        """The object as last seen, or None."""
+        """Returns the cached object, or None. Omit the namespace for a cluster-scoped resource."""
         return self.store.find(f"{namespace}/{name}" if namespace else name)
 
     def list(self, namespace: str = "") -> Objects:
-        """All objects, or those of a namespace, in the order in which they appeared."""
+        """Returns all cached objects, or those of one namespace, in the order in which they appeared."""
         return self.store.by_index(NAMESPACE_INDEX, namespace) if namespace else self.store.objects()
 
     def owned_by(self, uid: str) -> Objects:
-        """The objects that have this uid among their owners."""
+        """Returns the cached objects that have an owner reference with this UID."""
         return self.store.by_index(OWNER_INDEX, uid)
 
     @property
@@ -154,7 +165,7 @@ class Informer:
         return self._synced.is_set()
 
     async def synced(self) -> None:
-        """Returns when the first list is in the store and the handlers were called for it."""
+        """Waits until the initial list is in the cache and the handlers have seen it."""
         await self._synced.wait()
 
     # ------------------------------------------------------------------------------------------------ handlers
@@ -167,9 +178,13 @@ class Informer:
         on_delete: Callable[[Object], object] | None = None,
         on_change: Callable[[Object], object] | None = None,
     ) -> None:
-        """Registers functions; on_add is called at once for every object already in the store.
+        """Registers event handlers. They run on the event loop and must not block. Their exceptions are logged.
 
-        on_change: called with the new object where on_add or on_update is not given.
+        Args:
+            on_add: Called with each new object, and immediately with each object that is already cached.
+            on_update: Called with the old and the new object.
+            on_delete: Called with the last known state of a deleted object.
+            on_change: Called with the new object in place of `on_add` or `on_update`, if either is omitted.
         """
         if on_change is not None:
             changed = on_change
@@ -231,14 +246,19 @@ class Informer:
         for handler in handlers:
             try:
                 handler(*objects)
-            except Exception:  # an error in one handler must not end the watch that the others share
+            except Exception:  # one failing handler must not stop the shared watch
                 log.exception("a handler of %s raised", self.resource)
 
 
 class InformerFactory:
-    """Creates and shares informers. `async with factory:` runs them; it may be nested.
+    """Creates and shares informers. `async with factory:` runs them, and may be nested.
 
-    An informer that is requested while the factory runs starts at once.
+    Use one factory for all controllers of a process, so that they share watches. An informer that is requested while
+    the factory runs starts immediately.
+
+    Args:
+        client: Sends the list and watch requests.
+        clock: Times the backoff after errors. Defaults to the system clock.
     """
 
     def __init__(self, client: Client, clock: TimerClock | None = None) -> None:
@@ -249,10 +269,13 @@ class InformerFactory:
         self._tasks: dict[tuple[Any, ...], asyncio.Task[None]] = {}
         self._users = 0
 
-    def informer(self, resource: Named, **selection: Unpack[Selection]) -> Informer:
-        """The one informer for these arguments.
+    def informer(self, resource: Named, **selection: Unpack[ListOptions]) -> Informer:
+        """Returns the shared informer for a resource and selection, and creates it if necessary.
 
-        metadata_only: PartialObjectMetadata is enough. An existing informer of whole objects is shared in that case.
+        Args:
+            resource: Such as "pods" or "apps/v1/deployments".
+            **selection: `namespace`, `label_selector`, `field_selector` and `metadata_only`, as for `Client.watch`.
+                With `metadata_only`, an existing informer of whole objects is reused.
         """
         metadata_only = selection.pop("metadata_only", False)
         chosen = tuple(sorted((name, value) for name, value in selection.items() if value))
@@ -273,7 +296,7 @@ class InformerFactory:
         return iter(list(self._informers.values()))
 
     def drop(self, informer: Informer) -> None:
-        """Ends an informer whose resource is no longer served. Its store stays as it was."""
+        """Stops an informer whose resource is no longer served. Its cache is left unchanged."""
         for key, found in list(self._informers.items()):
             if found is informer:
                 del self._informers[key]
@@ -289,12 +312,12 @@ class InformerFactory:
                 self._start(key, informer)
 
     async def synced(self) -> None:
-        """Returns when every informer requested so far has its first list."""
+        """Waits until every informer requested so far has synced."""
         for informer in list(self._informers.values()):
             await informer.synced()
 
     async def stop(self) -> None:
-        """Ends the watches, unless there were more calls of `start`."""
+        """Stops the watches, once every `start` has had its `stop`."""
         self._users -= 1
         if self._users > 0:
             return

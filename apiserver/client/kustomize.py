@@ -1,4 +1,4 @@
-"""Builds kustomizations with the kubectl that is there."""
+"""Builds kustomizations by running the installed `kubectl kustomize`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from kvcluster.process.user_files import read_file
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _LOGGED = re.compile(r'err="(.*)"$')
-"""kubectl prints some errors as lines of a log."""
+"""kubectl prints some errors as log lines."""
 
 
 class KustomizeError(Exception):
@@ -40,12 +40,12 @@ def build_kustomization(directory: Path) -> bytes:
     return done.stdout
 
 
-def find_parts(directory: Path) -> Iterator[Path]:
+def find_included_directories(directory: Path) -> Iterator[Path]:
     """The directories that a kustomization includes, such as the base of an overlay."""
     for name in NAMES:
         try:
             documents = load_documents(read_file(directory / name))
-        except (OSError, ValueError):  # the build says what is wrong
+        except (OSError, ValueError):  # the build reports the error
             continue
         for document in documents:
             for field in ("resources", "bases", "components") if isinstance(document, dict) else ():

@@ -1,12 +1,12 @@
-"""Leader election: of several processes, only the one that holds and renews a Lease object works.
+"""Leader election: only the candidate that holds and renews a Lease is active.
 
     FOLLOWING ── lease free, or not renewed for LEASE_DURATION_S ──► write the lease ── ok ──► LEADING
         ▲                                                                                         │
         └────── not renewed for RENEW_DEADLINE_S: stop before another process may take over ──────┘
 
-Clocks of different machines are never compared: "not renewed" means that this process has not seen the Lease change for
+Clocks of different hosts are never compared: "not renewed" means that this process has not seen the Lease change for
 LEASE_DURATION_S by its own clock. A write succeeds only if the Lease's resourceVersion is unchanged.
-Source of the rules and times: client-go tools/leaderelection.
+Upstream: client-go tools/leaderelection.
 """
 
 from __future__ import annotations
@@ -29,7 +29,14 @@ RETRY_PERIOD_S = 2.0
 
 
 class LeaderElector:
-    """A candidate. name: that of the Lease in the namespace kube-system. identity: unique among the candidates."""
+    """A candidate in a leader election. Use it to keep only one replica of a controller active.
+
+    Args:
+        client: Reads and writes the Lease.
+        name: The name of the Lease in the namespace kube-system.
+        identity: This candidate's identity, unique among the candidates.
+        clock: Times renewals and expiry. Defaults to the system clock.
+    """
 
     def __init__(self, client: Client, name: str, identity: str, *, clock: TimerClock | None = None) -> None:
         self._client = client
@@ -41,9 +48,12 @@ class LeaderElector:
         self.is_leader = False
 
     async def run(self, lead: Callable[[], Awaitable[None]]) -> None:
-        """Waits to become the leader, then runs `lead` while renewing the lease. Returns when the lease is lost or `lead` ends.
+        """Waits for leadership, then runs `lead` while renewing the lease. Returns when the lease is lost or `lead`
+        exits.
 
-        `lead` is cancelled before another candidate can take over. When `lead` ends by itself, the lease is released at once.
+        Args:
+            lead: The leader's work. It is cancelled before another candidate can take over. If it exits by itself, the
+                lease is released immediately.
         """
         while not await self._try_acquire():
             await self._clock.sleep(RETRY_PERIOD_S)

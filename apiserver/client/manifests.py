@@ -1,4 +1,4 @@
-"""Reads manifests as `kubectl apply` does: YAML or JSON, as files, directories, standard input, text or Python objects."""
+"""Reads YAML and JSON manifests like `kubectl apply`: from files, directories, stdin, strings or Python objects."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvcluster.process.user_files import read_file
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
 STDIN = Path("-")
 Manifests = str | Path | Mapping[str, Any] | Model | Iterable[str | Path | Mapping[str, Any] | Model]
-"""A file, a directory, "-" for standard input, YAML or JSON text (recognized by a line break or "{"), an object, or several.
+"""A file, a directory, "-" for standard input, a YAML or JSON string (recognized by a line break or "{"), an object, or several.
 
 An object is a dict, or a model of the client kubernetes, kubernetes_asyncio, lightkube, kr8s or pykube.
 """
@@ -26,7 +26,18 @@ class ManifestError(ValueError):
 
 
 def load_manifests(source: Manifests) -> list[Object]:
-    """The objects of a source, including the items of lists. Raises ManifestError."""
+    """Reads the objects of manifests, without applying them.
+
+    Args:
+        source: A file, a directory, a kustomization, "-" for standard input, a YAML or JSON string, an object, or an
+            iterable of these.
+
+    Returns:
+        The objects as dicts. A List is replaced by its items.
+
+    Raises:
+        ManifestError: The source cannot be read, or a document is not a Kubernetes object.
+    """
     objects = []
     for each in _read(source):
         if isinstance(each, ManifestError):
@@ -64,9 +75,9 @@ def _files(directory: Path) -> list[Path]:
 
 
 def read_manifest(path: Path) -> Iterator[Object | ManifestError]:
-    """The objects of a file, of standard input or of a kustomization, with an error for each document that is none.
+    """Yields the objects of a file, standard input or a kustomization, and an error for each invalid document.
 
-    Raises ManifestError if it cannot be read.
+    Raises ManifestError if the source cannot be read.
     """
     try:
         if path == STDIN:
@@ -93,7 +104,7 @@ def _parse(text: bytes, where: str) -> Iterator[Object | ManifestError]:
 
 
 def _check(documents: Iterable[Any], where: str, first: int = 1) -> Iterator[Object | ManifestError]:
-    """Items of typed lists, such as ConfigMapList, may leave out what the list says.
+    """Items of typed lists, such as ConfigMapList, may omit apiVersion and kind.
 
     Source of the rule: Kubernetes apimachinery, unstructured/helpers.go (decodeToList).
     """

@@ -1,4 +1,4 @@
-"""Converts the models of other Python clients to plain objects. They are recognized by their attributes, never imported.
+"""Converts the models of other Python clients to plain objects, by duck typing and without importing them.
 
 client                           fields                                    apiVersion and kind, if the fields lack them
 kubernetes, kubernetes_asyncio   `attribute_map` has their names in JSON   the name of the class: V1Deployment
@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Protocol
 
-import apiserver.objects.kinds as kinds  # as a whole, because few callers need the kinds, which take long to load
+import apiserver.objects.kinds as kinds  # lazy package: the kinds are slow to load and rarely needed
 from apiserver.objects.meta import Object
 
 _GENERATED_CLIENTS = ("kubernetes", "kubernetes_asyncio")
@@ -40,7 +40,7 @@ def is_model(value: object) -> bool:
 
 
 def as_object(value: Object | Model) -> Object:
-    """Returns a model as a plain object, with its apiVersion and kind if they can be told. Returns a dict as it is."""
+    """Returns a model as a plain object, with its apiVersion and kind if they can be inferred. Returns a dict as it is."""
     if type(value) is dict:
         return value
     obj: Object = to_plain(value)

@@ -1,4 +1,4 @@
-"""Reads the key, the controller and the readiness of an object."""
+"""Accessors for object keys, controller references, deletion and readiness."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from apiserver.objects.placement import MIRROR
 
 
 def is_mirror(pod: Object) -> bool:
-    """Whether the pod only shows what a node runs anyway. Nobody starts, evicts or drains it."""
+    """Whether this is the mirror pod of a static pod. Mirror pods are never started, evicted or drained."""
     return MIRROR in (pod["metadata"].get("annotations") or {})
 
 

@@ -1,4 +1,4 @@
-"""Lists and watches one resource, and passes every object and change on to a receiver.
+"""The reflector: lists and watches one resource, and passes every object and change to a receiver.
 
        ┌─────────── BACKOFF ◄── 410 Expired, or another error that a new watch would get, too ──┐
        ▼                                                                                        │
@@ -13,7 +13,7 @@ or the watch ends too early, the objects are listed in pages. The receiver gets 
 advance RV (the resourceVersion) without an event, so that a quiet watch can resume after a compaction. A watch that ends is
 resumed at RV without a new list; nothing is lost or seen twice.
 
-`run` ends only by cancellation. Source of the rules: client-go tools/cache/reflector.go (back-off 0.8 s · 2ⁿ up to 30 s; a very
+`run` stops only when cancelled. Upstream: client-go tools/cache/reflector.go (backoff 0.8 s · 2ⁿ up to 30 s; a very
 short watch counts as an error).
 """
 
@@ -28,7 +28,7 @@ from apiserver.client.objects import key_of
 from apiserver.client.resources import resource_name
 from apiserver.client.timing import TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -38,11 +38,11 @@ RESET_AFTER_S = 120.0
 SHORT_WATCH_S = 1.0
 TOO_MANY_REQUESTS = 429
 WATCH_TIMEOUT_S = 300
-"""Each watch asks for a timeout between this and twice this, so that watches do not all end at the same time."""
+"""Each watch requests a timeout between this and twice this, so that watches do not all expire together."""
 
 
 class ObjectReceiver(Protocol):
-    """Gets the objects of a reflector. Neither method may raise or wait."""
+    """Receives the objects of a reflector. Neither method may raise or block."""
 
     def replace(self, items: Objects, resource_version: str) -> None:
         """All existing objects."""
@@ -53,7 +53,7 @@ class ObjectReceiver(Protocol):
         ...
 
 
-class Selection(TypedDict, total=False):
+class ListOptions(TypedDict, total=False):
     """Which objects of a resource to list and watch. metadata_only: as PartialObjectMetadata."""
 
     namespace: str | None
@@ -62,8 +62,8 @@ class Selection(TypedDict, total=False):
     metadata_only: bool
 
 
-class Backoff:
-    """0.8 s, doubled each time up to 30 s, plus up to 100 % at random; starts again after two minutes without errors."""
+class ReflectorBackoff:
+    """Exponential backoff from 0.8 s to 30 s, with up to 100 % jitter. It resets after two minutes without errors."""
 
     def __init__(self, clock: TimerClock, random: Callable[[], float]) -> None:
         self._clock = clock
@@ -77,14 +77,14 @@ class Backoff:
             self._failures = 0
         self._last_s = now_s
         self._failures += 1
-        delay_s = back_off_s(self._failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S)
+        delay_s = backoff_s(self._failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         await self._clock.sleep(delay_s * (1.0 + self._random()))
 
 
 class Reflector:
-    """Passes the objects of a resource to a receiver. resource_version: the last one that the receiver has seen.
+    """Passes the objects of a resource to a receiver. `resource_version` is the last one that the receiver has seen.
 
-    random: returns a number in [0, 1), which spreads the times at which reflectors try again. selection: see Selection.
+    `random` returns a number in [0, 1), for jitter.
     """
 
     def __init__(
@@ -94,14 +94,14 @@ class Reflector:
         receiver: ObjectReceiver,
         clock: TimerClock,
         random: Callable[[], float],
-        **selection: Unpack[Selection],
+        **selection: Unpack[ListOptions],
     ) -> None:
         self._client = client
         self._resource = resource_name(resource)
         self._receiver = receiver
         self._clock = clock
         self._selection = selection
-        self._backoff = Backoff(clock, random)
+        self._backoff = ReflectorBackoff(clock, random)
         self._random = random
         self.resource_version = ""
 
@@ -117,7 +117,7 @@ class Reflector:
                     if error.code == 404 and not self.resource_version:
                         self._receiver.replace(
                             [], ""
-                        )  # an older server: nobody should wait for objects that it cannot have
+                        )  # an older server; callers must not wait for a resource that it lacks
                 else:
                     log.warning("%s: %s", self._resource, error.message)
             except ServerUnreachableError as error:
@@ -128,7 +128,7 @@ class Reflector:
             await self._backoff.wait()
 
     async def _list(self) -> WatchStream | None:
-        """Lists through a watch, and returns it. Lists in pages if that fails, unless the server is busy or lost."""
+        """Tries a streaming list, and returns its watch. Falls back to pages, unless the server is busy or unreachable."""
         try:
             stream = await self._open("", initial_events=True)
             if await self._read_initial(stream):
@@ -178,7 +178,7 @@ class Reflector:
         )
 
     async def _watch_on(self, stream: WatchStream | None) -> None:
-        """Watches again and again, at first through `stream`. Raises StatusError if a new watch does not help, but a list may."""
+        """Keeps resuming the watch, starting with `stream`. Raises StatusError if a relist is needed."""
         while True:
             opened_s = self._clock.monotonic_s()
             try:

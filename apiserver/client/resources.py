@@ -1,6 +1,6 @@
-"""Names of resources, and the URL paths that follow from them.
+"""Resource names (group, version, resource) and their URL paths.
 
-A resource is given as an object with `group`, `version` and `plural` (such as `kinds.Resource`), or as text:
+A resource is given as an object with `group`, `version` and `plural` (such as `kinds.Resource`), or as a string:
 
     "pods"  "v1/pods"            the core group
     "apps/v1/deployments"        any other group, built-in or custom
@@ -45,7 +45,7 @@ class ResourceName(NamedTuple):
 
 
 def resource_name(resource: ResourceLike | str) -> ResourceName:
-    """The resource's names. Raises ValueError for a text of another form."""
+    """Returns the group, version and plural of a resource. Raises ValueError for a malformed string."""
     if isinstance(resource, ResourceName):
         return resource
     if isinstance(resource, str):
@@ -55,14 +55,14 @@ def resource_name(resource: ResourceLike | str) -> ResourceName:
 
 @lru_cache(maxsize=1024)
 def _parse(text: str) -> ResourceName:
-    parts = text.split("/")
-    if not all(parts) or len(parts) > 3:
+    segments = text.split("/")
+    if not all(segments) or len(segments) > 3:
         raise ValueError(f'{text!r} is not a resource: write "pods" or "apps/v1/deployments"')
-    if len(parts) == 3:
-        return ResourceName(parts[0], parts[1], parts[2])
-    if len(parts) == 2:
-        return ResourceName("", parts[0], parts[1])
-    return ResourceName("", "v1", parts[0])
+    if len(segments) == 3:
+        return ResourceName(segments[0], segments[1], segments[2])
+    if len(segments) == 2:
+        return ResourceName("", segments[0], segments[1])
+    return ResourceName("", "v1", segments[0])
 
 
 @lru_cache(maxsize=4096)  # each object is requested several times

@@ -1,7 +1,7 @@
-"""Clocks with timers.
+"""The injectable clock with timers that clients and controllers use.
 
-Everything in clients that waits (back-off, delayed work, heartbeats) uses a `TimerClock`. A running cluster passes a
-`LoopClock`; a test passes a clock that it moves, so that an hour of heartbeats takes no time. Neither is thread-safe.
+Every wait (backoff, delayed work, heartbeats) goes through a `TimerClock`. A running cluster passes a `LoopClock`. A
+test passes a virtual clock, so that an hour of heartbeats takes no time. Neither is thread-safe.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class TimerHandle(Protocol):
 
 
 class TimerClock(Clock, Protocol):
-    """A `kvcluster.timing.clock.Clock` with timers. kvcluster.timing.virtual_clock has one whose time a test moves."""
+    """A `kvcluster.timing.clock.Clock` with timers. kvcluster.timing.virtual_clock has one that tests advance."""
 
     @property
     def routine(self) -> TimerClock:

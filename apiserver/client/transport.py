@@ -1,4 +1,4 @@
-"""The interface through which a client sends requests.
+"""The transport interface, through which a client sends requests.
 
 http_transport.py implements it over HTTP; `ApiServer.in_process_transport()` calls a server in the same process. Clients and
 server do not import each other, so this module describes responses by protocols.
@@ -14,8 +14,8 @@ from typing import Any, Protocol
 Pairs = Sequence[tuple[str, str]]
 
 
-class Answer(Protocol):
-    """A complete response."""
+class TransportResponse(Protocol):
+    """A complete response: status code, headers and body."""
 
     @property
     def status(self) -> int: ...
@@ -28,7 +28,7 @@ class Answer(Protocol):
 
 
 class LineStream(Protocol):
-    """An open response that is read line by line, with or without newlines. It ends when the server ends it.
+    """An open response that is read line by line, with or without newlines. It lasts until the server closes it.
 
     A server in the same process may send the events of a watch as tuples (type, object) in place of lines.
     """
@@ -42,11 +42,13 @@ class LineStream(Protocol):
 
 
 class Transport(Protocol):
-    """Sends requests to a server. path: percent-encoded, starts with "/". query, headers: (name, value) pairs."""
+    """Sends requests to a server. A path is percent-encoded and starts with "/". Query and headers are (name, value)
+    pairs.
+    """
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
-    ) -> Answer: ...
+    ) -> TransportResponse: ...
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream: ...
 

@@ -1,4 +1,4 @@
-"""A queue of keys to reconcile. A key is in the queue at most once, and processed by at most one worker at a time.
+"""A rate-limited work queue. A key is queued at most once, and processed by at most one worker at a time.
 
     add ──► waiting ──get──► processing ──done──► gone
               ▲                  │ add while processing
@@ -8,7 +8,7 @@
 `forget` (client-go's ItemExponentialFailureRateLimiter). Of several pending delays of a key, the shortest counts. If the key is
 processed before that, the delay is dropped, because the reconcile function decides anew when it must be called again.
 After a server error, `run` retries within OUTAGE_DELAY_S, so that the work resumes soon after a long outage.
-Informer handlers call `add`; workers call `get`, and `done` in every case. Source of the rules: client-go util/workqueue.
+Informer handlers call `add`; workers call `get`, and `done` in every case. Upstream: client-go util/workqueue.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from typing import Generic, TypeVar
 
 from apiserver.client.timing import TimerClock, TimerHandle
 from apiserver.errors import ServerUnreachableError, StatusError
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 Key = TypeVar("Key", bound=Hashable)
 
 BASE_DELAY_S = 0.005
 MAX_DELAY_S = 1000.0
 OUTAGE_DELAY_S = 60.0
-"""In Kubernetes, a long outage ends the leader election, and the restart resets every backoff."""
+"""Upstream, a long outage loses the leader lease, and the restart resets every backoff."""
 
 
 class QueueClosedError(Exception):
@@ -35,7 +35,16 @@ class QueueClosedError(Exception):
 
 
 class WorkQueue(Generic[Key]):
-    """A queue of keys; see above. `len(queue)` is the number of waiting keys."""
+    """A deduplicating queue of keys to reconcile, with delays and per-key exponential backoff.
+
+    Informer handlers call `add`. Workers call `get`, and always `done`; `run` does both. `len(queue)` is the number of
+    waiting keys.
+
+    Args:
+        clock: Times the delays.
+        base_delay_s: The backoff after a key's first failure, in seconds. It doubles with each failure.
+        max_delay_s: The maximum backoff, in seconds.
+    """
 
     def __init__(
         self, clock: TimerClock, *, base_delay_s: float = BASE_DELAY_S, max_delay_s: float = MAX_DELAY_S
@@ -63,9 +72,12 @@ class WorkQueue(Generic[Key]):
             self._push(key)
 
     def add_after(self, key: Key, delay_s: float, *, is_routine: bool = False) -> None:
-        """Adds the key after `delay_s` seconds, unless a pending delay of the key ends before that.
+        """Adds a key after a delay, unless it is already due earlier.
 
-        is_routine: nobody waits for it (see TimerClock.routine).
+        Args:
+            key: The key to add.
+            delay_s: The delay in seconds.
+            is_routine: Marks a background timer that nobody waits for (see `TimerClock.routine`).
         """
         if self._closed:
             return
@@ -82,12 +94,12 @@ class WorkQueue(Generic[Key]):
         self._delayed[key] = (due_s, clock.call_later(delay_s, self._due, key))
 
     def add_rate_limited(self, key: Key) -> None:
-        """Adds the key after its back-off, which grows with each call; for keys whose reconcile raised."""
+        """Adds the key after its backoff, which grows with each call; for keys whose reconcile raised."""
         failures = self._failures[key] = self._failures.get(key, 0) + 1
-        self.add_after(key, back_off_s(failures, self._base_delay_s, self._max_delay_s))
+        self.add_after(key, backoff_s(failures, self._base_delay_s, self._max_delay_s))
 
     def forget(self, key: Key) -> None:
-        """Resets the key's back-off; for keys whose reconcile succeeded."""
+        """Resets the key's backoff; for keys whose reconcile succeeded."""
         self._failures.pop(key, None)
 
     def failures(self, key: Key) -> int:
@@ -116,13 +128,13 @@ class WorkQueue(Generic[Key]):
         return key
 
     def done(self, key: Key) -> None:
-        """Ends the processing of a key, whether it succeeded or not."""
+        """Marks a key as processed, whether that succeeded or not."""
         self._processing.discard(key)
         if key in self._dirty:
             self._push(key)
 
     def close(self) -> None:
-        """Accepts no more keys, drops delayed ones, and ends every waiting `get`."""
+        """Rejects further keys, drops delayed ones, and wakes every waiting `get`."""
         self._closed = True
         for _, timer in self._delayed.values():
             timer.cancel()
@@ -137,9 +149,12 @@ class WorkQueue(Generic[Key]):
     async def run(
         self, workers: int, handle: Callable[[Key], Awaitable[None]], report: Callable[[Key, Exception], None]
     ) -> None:
-        """Handles keys until the queue is closed, up to `workers` at the same time.
+        """Processes keys until the queue is closed.
 
-        report: gets errors; their keys are repeated with back-off. A worker starts when all others are busy.
+        Args:
+            workers: The maximum number of concurrent calls of `handle`. A worker starts only when all others are busy.
+            handle: Processes one key. If it raises, the key is retried with backoff.
+            report: Called with the key and the exception of each failure.
         """
         started = 0
 

@@ -1,10 +1,10 @@
-"""Attaches CSI volumes to the machines whose pods use them, by VolumeAttachments, which the attacher of the driver carries out.
+"""The attach/detach controller: creates and deletes the VolumeAttachments that a CSI driver's attacher acts on.
 
     a pod is on a node ─► VolumeAttachment ─► attached by the driver ─► the node's status.volumesAttached ─► the kubelet mounts it
     no pod is left, and the kubelet no longer has it in status.volumesInUse ─► both are removed
 
-Only nodes whose kubelet wants it take part: those with the annotation MANAGED, which simulated nodes do not have.
-Source of the rules and texts: kube-controller-manager 1.34.3, and pkg/controller/volume/attachdetach.
+Only nodes with the annotation MANAGED are handled. Simulated nodes do not have it.
+Source of the rules and messages: kube-controller-manager 1.34.3, and pkg/controller/volume/attachdetach.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from hashlib import sha256
 
 from apiserver.client import Object, Objects, is_deleting, is_finished
-from apiserver.controllers.controller import Context, ObjectController, delete_object, if_changed
+from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, if_changed
 from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with
 from apiserver.errors import ignoring
 
@@ -32,11 +32,11 @@ def _attachment_name(source: Object, node: str) -> str:
     return "csi-" + sha256(f"{source['volumeHandle']}{source['driver']}{node}".encode()).hexdigest()
 
 
-class AttachmentController(ObjectController):
+class AttachDetachController(ObjectController):
     resource = VOLUMES
-    workers = 1  # so that two volumes do not write the list of a node at once
+    workers = 1  # so that two volumes never update a node's status concurrently
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         informer = context.informers.informer
         self._claims = informer(CLAIMS)
@@ -49,7 +49,7 @@ class AttachmentController(ObjectController):
         self._claims.add_handler(on_change=self._claim_seen)
         self._pods.add_handler(on_change=self._pod_seen, on_delete=self._pod_seen)
         self._attachments.add_handler(on_change=self._attachment_seen, on_delete=self._attachment_seen)
-        self._nodes.add_handler(on_add=self._node_seen, on_update=if_changed(_facts, self._node_seen))
+        self._nodes.add_handler(on_add=self._node_seen, on_update=if_changed(_attach_state, self._node_seen))
 
     def _claim_seen(self, claim: Object) -> None:
         if claim["spec"].get("volumeName"):
@@ -65,7 +65,7 @@ class AttachmentController(ObjectController):
         self.queue.add(attachment["spec"]["source"].get("persistentVolumeName") or "")
 
     def _node_seen(self, node: Object) -> None:
-        if _facts(node)[0]:
+        if _attach_state(node)[0]:
             for volume in self._objects.store.objects():
                 self.enqueue(volume)
 
@@ -103,7 +103,7 @@ class AttachmentController(ObjectController):
         found: dict[str, Objects] = {}
         for pod in pods_with(f"{claim.get('namespace')}/{claim.get('name')}", self._pods):
             node = self._nodes.get(pod["spec"].get("nodeName") or "")
-            if node is not None and _facts(node)[0] and not is_finished(pod):
+            if node is not None and _attach_state(node)[0] and not is_finished(pod):
                 found.setdefault(node["metadata"]["name"], []).append(pod)
         return found
 
@@ -119,7 +119,7 @@ class AttachmentController(ObjectController):
 
     async def _detach(self, node: str, source: Object, attachment: Object) -> None:
         found = self._nodes.get(node)
-        if found is not None and _unique_name(source) in _facts(found)[1]:
+        if found is not None and _unique_name(source) in _attach_state(found)[1]:
             return  # the kubelet has not unmounted it yet
         await self._set_attached(node, source, is_attached=False)
         if not is_deleting(attachment):
@@ -156,7 +156,7 @@ class AttachmentController(ObjectController):
             self._recorder.event(pod, "Warning", "FailedAttachVolume", message)
 
 
-def _facts(node: Object) -> tuple[bool, list[str]]:
+def _attach_state(node: Object) -> tuple[bool, list[str]]:
     """Whether the node leaves attaching to this controller, and the volumes that it has mounted."""
     annotations = node["metadata"].get("annotations") or {}
     return annotations.get(MANAGED) == "true", (node.get("status") or {}).get("volumesInUse") or []

@@ -1,6 +1,6 @@
-"""Finds the pods that serve a Service, and their ports, for EndpointSlices and Endpoints. Pure functions.
+"""Finds the backend pods of a Service and their ports, for the EndpointSlice and Endpoints controllers.
 
-Source of the rules: Kubernetes endpointslice/utils.go (podToEndpoint, getEndpointPorts) and pkg/controller/endpoint.
+Upstream: endpointslice/utils.go (podToEndpoint, getEndpointPorts) and pkg/controller/endpoint.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ BackendPort = tuple[str, int, str, str | None]
 
 
 class Backend(NamedTuple):
-    """A pod with an address. ready: serving and not being deleted."""
+    """A pod with an IP address. It is `ready` if it is serving and not terminating."""
 
     pod: Object
     address: str
@@ -46,7 +46,7 @@ def has_selector(service: Object) -> bool:
 
 
 def address_family(service: Object) -> str:
-    """ "IPv4" or "IPv6": the first family of the Service."""
+    """Returns the Service's primary IP family, "IPv4" or "IPv6"."""
     families: list[str] = service["spec"].get("ipFamilies") or ["IPv4"]
     return families[0]
 
@@ -108,9 +108,10 @@ def services_of(pod: Object, services: Informer) -> list[Object]:
 
 
 class TriggerTimes:
-    """Says when the changes happened that endpoints show: proxies measure with it how late they are.
+    """Computes the last-change-trigger-time annotation, with which proxies measure their latency.
 
-    It is the earliest time of a change of a Service or its pods since the last write (endpointslice/util, TriggerTimeTracker).
+    It is the time of the earliest change to a Service or its pods since the last write. Upstream: TriggerTimeTracker in
+    endpointslice/util.
     """
 
     def __init__(self, services: Informer) -> None:

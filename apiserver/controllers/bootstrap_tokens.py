@@ -1,7 +1,7 @@
-"""Bootstrap tokens, with which machines join: signs the address of the cluster for each, and deletes expired ones.
+"""The bootstrap signer and token cleaner: sign cluster-info with each bootstrap token, and delete expired tokens.
 
 `kubeadm join` gets the ConfigMap kube-public/cluster-info without credentials, and trusts it because of the signature that only
-the owners of the token can make (JSON Web Signature, HS256, without its content). Source: Kubernetes' documentation of bootstrap
+the owners of the token can make (JSON Web Signature, HS256, detached payload). Source: Kubernetes' documentation of bootstrap
 tokens, and pkg/controller/bootstrap.
 """
 
@@ -11,14 +11,14 @@ import hmac
 from base64 import b64decode, urlsafe_b64encode
 
 from apiserver.client import Object
-from apiserver.controllers.controller import Context, Controller, delete_object
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object
 from apiserver.objects.meta import parse_time
 
 SECRETS, CONFIG_MAPS = "secrets", "configmaps"
 SECRET_TYPE, NAMESPACE = "bootstrap.kubernetes.io/token", "kube-system"
 CLUSTER_INFO = "kube-public/cluster-info"
 SIGNATURE = "jws-kubeconfig-"
-"""The beginning of the keys of signatures in the ConfigMap; the token's id follows."""
+"""The prefix of signature keys in the ConfigMap. The token ID follows."""
 
 
 def _read(secret: Object) -> dict[str, str]:
@@ -37,9 +37,9 @@ def sign(content: str, id: str, secret: str) -> str:
 
 
 class _TokenController(Controller):
-    """Follows the bootstrap tokens."""
+    """Watches the bootstrap token Secrets."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._secrets = context.informers.informer(SECRETS, namespace=NAMESPACE, field_selector=f"type={SECRET_TYPE}")
 
@@ -54,7 +54,7 @@ class _TokenController(Controller):
 class TokenCleaner(_TokenController):
     """Deletes expired tokens. Keys are their Secrets."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._secrets.add_handler(on_change=self.enqueue)
 
@@ -74,7 +74,7 @@ class BootstrapSigner(_TokenController):
 
     workers = 1
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         namespace, name = CLUSTER_INFO.split("/")
         selector = f"metadata.name={name}"

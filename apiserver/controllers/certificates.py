@@ -1,4 +1,4 @@
-"""Certificate signing requests: approves those of kubelets, signs approved ones, deletes old ones.
+"""The CertificateSigningRequest (CSR) controllers: approve kubelet CSRs, sign approved ones, and delete old ones.
 
     pending ── approved by a user, or here for a kubelet ──▶ approved ── signed ──▶ issued ── deleted after an hour
         └──▶ denied or failed ── deleted after an hour          └──▶ failed: the signer does not sign such a request
@@ -11,7 +11,7 @@ Signers (kubernetes.io/…) and what they sign:
     legacy-unknown                  anything
 
 Without a CA nothing is signed, as with kube-controller-manager without --cluster-signing-cert-file.
-Source of the rules: Kubernetes pkg/controller/certificates, and the documentation of signers.
+Upstream: pkg/controller/certificates, and the documentation of signers.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from binascii import Error as Base64Error
 from typing import Any
 
 from apiserver.client import Object, Objects
-from apiserver.controllers.controller import Context, ObjectController, delete_object
+from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object
 from apiserver.errors import ignoring
 from apiserver.objects.meta import parse_time
 
@@ -36,7 +36,7 @@ SIGNERS = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING, LEGACY)
 MAX_S = 365 * 86_400
 MIN_S = 600
 SHORT_S = 8 * 3600
-"""Certificates begin 5 minutes before they are signed. Those that last longer than this also end 5 minutes earlier."""
+"""Certificates are backdated by 5 minutes. Those that last longer than this also expire 5 minutes earlier."""
 KEPT_S, PENDING_S = 3600.0, 86_400.0
 """How long a decided and an undecided request is kept, in seconds."""
 
@@ -64,19 +64,19 @@ class CertificateApprover(_RequestController):
         if request["spec"].get("signerName") != KUBELET_CLIENT:
             return
         parsed = _parse(request)
-        if parsed is None or _why_not(request["spec"], parsed):
+        if parsed is None or _validate(request["spec"], parsed):
             return
         requester = request["spec"].get("username", "")
         subresources = ["selfnodeclient"] if requester == parsed.common_name else []
         for subresource in [*subresources, "nodeclient"]:
-            if await self._may(request["spec"], subresource):
+            if await self._is_authorized(request["spec"], subresource):
                 purpose = "self kubelet client" if subresource == "selfnodeclient" else "kubelet client"
                 message = f"Auto approving {purpose} certificate after SubjectAccessReview."
                 approved = _with_condition(request, "Approved", "AutoApproved", message)
                 await self._write(approved, "approval")
                 return
 
-    async def _may(self, spec: Object, subresource: str) -> bool:
+    async def _is_authorized(self, spec: Object, subresource: str) -> bool:
         """Whether the requester may create this subresource of certificatesigningrequests."""
         attributes = {"group": "certificates.k8s.io", "resource": "certificatesigningrequests", "verb": "create",
                       "version": "*", "subresource": subresource}  # fmt: skip
@@ -88,9 +88,9 @@ class CertificateApprover(_RequestController):
 
 
 class CertificateSigner(_RequestController):
-    """Signs approved requests for the signers named above."""
+    """Signs approved CSRs for the signers in SIGNERS."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._signing = context.signing
 
@@ -100,16 +100,16 @@ class CertificateSigner(_RequestController):
         types = _condition_types(request)
         if "Approved" not in types or "Failed" in types or request["spec"].get("signerName") not in SIGNERS:
             return
-        from kvcluster.security.pki import BACKDATE, Pair, PkiError, sign_request
+        from kvcluster.security.pki import BACKDATE, KeyPair, PkiError, sign_request
 
         parsed = _parse(request)
-        problem = "unable to parse the certificate request" if parsed is None else _why_not(request["spec"], parsed)
+        problem = "unable to parse the certificate request" if parsed is None else _validate(request["spec"], parsed)
         if not problem:
             seconds = min(max(float(request["spec"].get("expirationSeconds") or MAX_S), MIN_S), MAX_S)
             if seconds > SHORT_S:
                 seconds -= BACKDATE.total_seconds()
             try:
-                pem = sign_request(Pair(*self._signing()), parsed, request["spec"].get("usages") or [], seconds)
+                pem = sign_request(KeyPair(*self._signing()), parsed, request["spec"].get("usages") or [], seconds)
             except PkiError as error:
                 problem = str(error)
         if problem:
@@ -162,8 +162,8 @@ def _parse(request: Object) -> Any:
         return None
 
 
-def _why_not(spec: Object, parsed: Any) -> str:
-    """Why the signer refuses to sign the request; "" if it signs it."""
+def _validate(spec: Object, parsed: Any) -> str:
+    """Returns why the signer rejects the CSR, or "" if it is valid."""
     signer, usages = spec.get("signerName"), set(spec.get("usages") or ())
     if signer == LEGACY:
         return ""

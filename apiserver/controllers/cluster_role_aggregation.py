@@ -1,8 +1,8 @@
-"""Combines the rules of other ClusterRoles in those with an aggregationRule, such as `admin`, `edit` and `view`.
+"""ClusterRole aggregation: fills in the rules of roles with an aggregationRule, such as `admin`, `edit` and `view`.
 
 Such a ClusterRole gets the rules of every role that one of its selectors matches, in the order of the roles' names and without
 duplicates. They are written by server-side apply, which leaves labels and annotations to their owners.
-Source of the rules: Kubernetes pkg/controller/clusterroleaggregation.
+Upstream: pkg/controller/clusterroleaggregation.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.client import Object, is_deleting
-from apiserver.controllers.controller import Context, ObjectController
+from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.errors import ignoring
 from apiserver.objects.meta import label_selector_of
 
@@ -24,7 +24,7 @@ class ClusterRoleAggregationController(ObjectController):
     resource = CLUSTER_ROLES
     workers = 1
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._objects.add_handler(on_delete=self._changed)
 

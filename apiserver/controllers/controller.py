@@ -1,8 +1,8 @@
-"""The base class of controllers, and the writes that several of them share.
+"""The base classes of controllers, and the API writes that they share.
 
-`reconcile` compares the desired state of one object with the actual state that the informers show, and makes the missing changes
-through the client. It may be called for a key at any time, also repeatedly or late, and must find out for itself what to do.
-Objects of an informer are shared: never change them, copy them first.
+`reconcile` compares the desired state of one object with the actual state in the informers, and makes the missing
+changes through the client. It is level-triggered: it may be called for any key at any time, and must be idempotent.
+Informer objects are shared: copy them before changing them. Upstream: the `Reconciler` of controller-runtime.
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ from apiserver.errors import ignoring
 from apiserver.objects.meta import format_time
 
 
-class Context(NamedTuple):
-    """What a controller gets from the manager."""
+class ControllerContext(NamedTuple):
+    """The dependencies that the manager passes to a controller: a client, shared informers, a clock and an event
+    recorder.
+    """
 
     client: Client
     informers: InformerFactory
@@ -37,39 +39,73 @@ class Context(NamedTuple):
     recorder: Callable[..., EventRecorder]
     # CA certificate (PEM) that is published into every namespace.
     root_ca: str = ""
-    # Returns the certificate and private key (PEM) of the CA that signs certificate requests; None: nothing is signed.
+    # Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
     signing: Callable[[], tuple[bytes, bytes]] | None = None
     # (service account, name of a Secret) → the token to store in that Secret.
     sign_account_token: Callable[[Object, str], str] | None = None
-    # When the garbage collector begins to watch every resource, unless its `begin` is called earlier.
+    # Seconds until the garbage collector starts to watch every resource, unless its `begin` is called earlier.
     collect_after_s: float = 0.0
 
-    def acting_as(self, user_agent: str) -> Context:
-        """The context of a controller that has a name of its own in its requests."""
+    def acting_as(self, user_agent: str) -> ControllerContext:
+        """Returns a context whose requests carry this user agent."""
         client = self.client.acting_as(user_agent)
         return self._replace(client=client, recorder=partial(self.recorder, client=client))
 
 
 class Controller(ABC):
-    """Informer handlers put keys into `queue`; the manager passes them to `reconcile`, up to `workers` at a time."""
+    """The base class of a controller: a work queue, and a `reconcile` method that processes its keys.
+
+    Subclass it to run your own control loop in the controller manager. Register informer handlers that call `enqueue`
+    in `__init__`, and implement `reconcile`. Cached objects are shared: copy them before changing them.
+
+    Args:
+        context: The client, informers and clock, supplied by the manager.
+        **delays_s: `base_delay_s` and `max_delay_s` of the queue's backoff, in seconds.
+
+    Attributes:
+        queue: The keys to reconcile.
+        workers: The maximum number of keys that are reconciled concurrently.
+
+    Example:
+
+        class PodPrinter(Controller):
+            def __init__(self, context):
+                super().__init__(context)
+                self.pods = context.informers.informer("pods")
+                self.pods.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
+
+            async def reconcile(self, key):
+                print(key, "exists" if key in self.pods.store else "is gone")
+    """
 
     workers = 5
 
-    def __init__(self, context: Context, **delays_s: float) -> None:
-        """delays_s: base_delay_s and max_delay_s of the queue's back-off."""
+    def __init__(self, context: ControllerContext, **delays_s: float) -> None:
         self.queue: WorkQueue[str] = WorkQueue(context.clock, **delays_s)
         self._client = context.client
         self._clock = context.clock
 
     @abstractmethod
     async def reconcile(self, key: str) -> None:
-        """Makes the changes that are possible now. If it raises, it is called again for this key after a back-off."""
+        """Moves the actual state of one object towards its desired state. It must be idempotent.
+
+        If it raises, the key is retried with exponential backoff. One key is never reconciled concurrently.
+
+        Args:
+            key: A key from `queue`, usually "namespace/name". The object may no longer exist.
+        """
 
     def enqueue(self, obj: Object) -> None:
+        """Adds the key of an object to the queue. It can be registered as an informer handler."""
         self.queue.add(key_of(obj))
 
     def reconcile_after(self, key: str, *delays_s: float | None) -> None:
-        """Reconciles the key again after the shortest of these delays. None, 0 and less are ignored."""
+        """Requeues a key after a delay.
+
+        Args:
+            key: The key to reconcile again.
+            *delays_s: Delays in seconds, of which the shortest applies. None, 0 and negative values are ignored.
+        """
         positive = [delay_s for delay_s in delays_s if delay_s is not None and delay_s > 0]
         if positive:
             self.queue.add_after(key, min(positive))
@@ -81,17 +117,20 @@ class Controller(ABC):
 
 
 class ObjectController(Controller):
-    """Base of controllers that reconcile each object of one resource, when it has changed. Keys are those of the objects."""
+    """A controller that reconciles each object of one resource whenever it changes.
+
+    Subclasses set `resource` and implement `reconcile_object`. Deleted objects are not reconciled.
+    """
 
     resource: str
 
-    def __init__(self, context: Context, **delays_s: float) -> None:
+    def __init__(self, context: ControllerContext, **delays_s: float) -> None:
         super().__init__(context, **delays_s)
         self._objects = context.informers.informer(self.resource)
         self._objects.add_handler(on_change=self._changed)
 
     def _changed(self, obj: Object) -> None:
-        """Subclasses may leave out changes that need no reconcile."""
+        """Enqueues the object. Subclasses may filter out changes that need no reconcile."""
         self.enqueue(obj)
 
     async def reconcile(self, key: str) -> None:
@@ -101,11 +140,16 @@ class ObjectController(Controller):
 
     @abstractmethod
     async def reconcile_object(self, key: str, obj: Object) -> None:
-        """Like `reconcile`, for an object that exists."""
+        """Reconciles an object that exists. If it raises, the key is retried with backoff.
+
+        Args:
+            key: The object's key.
+            obj: The cached object. Copy it before changing it.
+        """
 
 
 def if_changed(facts: Callable[[Object], object], seen: Callable[[Object], object]) -> Callable[[Object, Object], None]:
-    """Returns an `on_update` that calls `seen` with the new object if its facts differ from those of the old one."""
+    """Returns an `on_update` handler that calls `seen` with the new object only if the result of `facts` changed."""
 
     def updated(old: Object, new: Object) -> None:
         if facts(old) != facts(new):
@@ -117,7 +161,7 @@ def if_changed(facts: Callable[[Object], object], seen: Callable[[Object], objec
 async def find_object(
     client: Client, resource: ResourceLike | str, name: str, namespace: str | None = None
 ) -> Object | None:
-    """Asks the server for an object, because an informer may be behind. Returns None if it does not exist."""
+    """Reads an object from the server, because an informer may be stale. Returns None if it does not exist."""
     with ignoring("NotFound"):
         return await client.get(resource, name, namespace)
     return None
@@ -132,9 +176,18 @@ async def delete_object(
     grace_period_s: int | None = None,
     propagation_policy: PropagationPolicy = "",
 ) -> None:
-    """Deletes the object with this uid, unless it is gone. The options are those of `Client.delete`.
+    """Deletes an object with a UID precondition. Does nothing if it is already gone or was replaced.
 
-    Raises StatusError Conflict if `resource_version` is given and the object has changed since.
+    Args:
+        client: Sends the request.
+        resource: Such as "pods" or "apps/v1/deployments".
+        obj: The object, as it was read.
+        resource_version: A further precondition: the resourceVersion that the object must have.
+        grace_period_s: Seconds that a pod's containers get to terminate. Defaults to the pod's own grace period.
+        propagation_policy: What happens to dependents. Defaults to the policy of the resource.
+
+    Raises:
+        StatusError: Conflict if `resource_version` is given and the object has changed since.
     """
     metadata = obj["metadata"]
     with ignoring("NotFound", *([] if resource_version else ["Conflict"])):
@@ -152,9 +205,9 @@ async def delete_object(
 async def patch_metadata(
     client: Client, resource: ResourceLike | str, obj: Object, changes: dict[str, Any]
 ) -> Object | None:
-    """Changes metadata fields of an object that is still as it was read. Returns the new object, None if it is gone.
+    """Patches metadata fields with optimistic concurrency. Returns the new object, or None if it is gone.
 
-    Raises StatusError Conflict if the object has changed since.
+    Raises StatusError Conflict if the object has changed since it was read.
     """
     metadata = obj["metadata"]
     patch = {"metadata": {"uid": metadata["uid"], "resourceVersion": metadata["resourceVersion"], **changes}}
@@ -166,7 +219,18 @@ async def patch_metadata(
 async def set_finalizer(
     client: Client, resource: ResourceLike | str, obj: Object, finalizer: str, *, present: bool
 ) -> None:
-    """Adds or removes a finalizer, if it is not so already. Raises StatusError Conflict if the object has changed since."""
+    """Adds or removes a finalizer. Does nothing if it is already so, or if the object is gone.
+
+    Args:
+        client: Sends the request.
+        resource: Such as "pods" or "apps/v1/deployments".
+        obj: The object, as it was read.
+        finalizer: The finalizer's name.
+        present: True adds the finalizer, False removes it.
+
+    Raises:
+        StatusError: Conflict if the object has changed since it was read.
+    """
     before = obj["metadata"].get("finalizers") or []
     if (finalizer in before) != present:
         kept = [name for name in before if name != finalizer]

@@ -1,11 +1,11 @@
-"""CronJobs: creates a Job at each scheduled time, and deletes old ones.
+"""The CronJob controller: creates a Job at each scheduled time, and deletes old ones.
 
 One reconcile: remove finished and missing Jobs from status.active; delete finished Jobs beyond the history limits; find the
 latest scheduled time that has passed; create its Job, unless startingDeadlineSeconds are over (concurrencyPolicy Forbid: not
 while another Job runs; Replace: delete that one first); reconcile again at the next scheduled time.
 
 A Job's name is made from its scheduled time, so that each time gets one Job at most. Of several missed times, only the latest
-gets a Job. Source of the rules: Kubernetes pkg/controller/cronjob.
+gets a Job. Upstream: pkg/controller/cronjob.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, reference_to
-from apiserver.controllers.controller import Context, ObjectController, if_changed
+from apiserver.controllers.controller import ControllerContext, ObjectController, if_changed
 from apiserver.controllers.job_status import find_true, is_finished
 from apiserver.controllers.ownership import controller_reference, owner_of
 from apiserver.controllers.pod_control import is_namespace_terminating
@@ -28,13 +28,13 @@ SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 MANY_MISSED = 100
 MAX_COUNTED = 1000
 NEXT_DELTA_S = 0.1
-"""How much later than the scheduled time the CronJob is reconciled, because clocks differ a little."""
+"""The delay after the scheduled time at which the CronJob is reconciled, to allow for clock skew."""
 
 
 class CronJobController(ObjectController):
     resource = CRON_JOBS
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._jobs = context.informers.informer(JOBS)
         self._recorder = context.recorder("cronjob-controller")
@@ -53,7 +53,7 @@ class CronJobController(ObjectController):
         before = copy.deepcopy(cron_job.get("status") or {})
         uid = cron_job["metadata"]["uid"]
         jobs = [job for job in self._jobs.owned_by(uid) if (controller_of(job) or {}).get("uid") == uid]
-        self._note_active(cron_job, jobs)
+        self._update_active(cron_job, jobs)
         jobs = await self._clean_up(cron_job, jobs)
         wait_s = None
         if not is_deleting(cron_job) and not cron_job["spec"].get("suspend"):
@@ -63,7 +63,7 @@ class CronJobController(ObjectController):
         if wait_s is not None:
             self.queue.add_after(key, wait_s + NEXT_DELTA_S, is_routine=True)
 
-    def _note_active(self, cron_job: Object, jobs: Objects) -> None:
+    def _update_active(self, cron_job: Object, jobs: Objects) -> None:
         """Updates status.active: removes Jobs that are finished or gone, and records events for them."""
         status = cron_job.setdefault("status", {})
         known = {job["metadata"]["uid"]: job for job in jobs}
@@ -95,13 +95,13 @@ class CronJobController(ObjectController):
     async def _clean_up(self, cron_job: Object, jobs: Objects) -> Objects:
         """Deletes finished Jobs beyond the history limits. Returns the others."""
         gone = set()
-        for type, field, usual in (
+        for type, field, default in (
             ("Complete", "successfulJobsHistoryLimit", 3),
             ("Failed", "failedJobsHistoryLimit", 1),
         ):
-            ended = [job for job in jobs if find_true(job, type)]
-            ended.sort(key=lambda job: (job["status"].get("startTime") or "", job["metadata"]["name"]))
-            for job in ended[: max(len(ended) - cron_job["spec"].get(field, usual), 0)]:
+            finished = [job for job in jobs if find_true(job, type)]
+            finished.sort(key=lambda job: (job["status"].get("startTime") or "", job["metadata"]["name"]))
+            for job in finished[: max(len(finished) - cron_job["spec"].get(field, default), 0)]:
                 await self._delete(cron_job, job)
                 gone.add(job["metadata"]["uid"])
         return [job for job in jobs if job["metadata"]["uid"] not in gone]
@@ -121,7 +121,8 @@ class CronJobController(ObjectController):
         due_s = self._find_due(cron_job, schedule, now_s)
         next_s = schedule.next_after(now_s)
         if next_s is None:
-            why = "time difference between two schedules is less than 1 second"  # as Kubernetes calls a schedule without times
+            # upstream's message for a schedule that never fires
+            why = "time difference between two schedules is less than 1 second"
             self._recorder.event(
                 cron_job, "Warning", "InvalidSchedule", f"invalid schedule: {spec['schedule']} : {why}"
             )

@@ -1,6 +1,6 @@
-"""Chooses the nodes of a DaemonSet, builds its pods, and plans the replacement of old ones. Pure functions.
+"""DaemonSet logic as pure functions: node eligibility, pod construction and rolling update plans.
 
-Source of the rules: Kubernetes pkg/controller/daemon (daemon_controller.go, update.go) and daemon/util.
+Upstream: pkg/controller/daemon (daemon_controller.go, update.go) and daemon/util.
 """
 
 from __future__ import annotations
@@ -71,24 +71,24 @@ def node_of(pod: Object) -> str:
     return ""
 
 
-class Verdict(NamedTuple):
-    """run: the node should have a pod. stay: a pod that is there may stay."""
+class NodeEligibility(NamedTuple):
+    """Whether a node should run a daemon pod (`run`), and whether an existing one may continue to run (`stay`)."""
 
     run: bool
     stay: bool
 
 
-def judge(owner: Object, node: Object) -> Verdict:
+def node_eligibility(owner: Object, node: Object) -> NodeEligibility:
     """Whether the node should have a pod. On a node that only gained a NoSchedule taint, an existing pod stays."""
     spec = owner["spec"]["template"].get("spec") or {}
     name = node["metadata"]["name"]
     is_chosen = spec.get("nodeName") in (None, "", name)
     if not is_chosen or not node_matches(spec, name, node["metadata"].get("labels") or {}):
-        return Verdict(run=False, stay=False)
+        return NodeEligibility(run=False, stay=False)
     hard = [t for t in (node.get("spec") or {}).get("taints") or () if t.get("effect") in HARD_EFFECTS]
     tolerations = _tolerations(spec) if hard else []
     taints = [taint for taint in hard if not tolerates(tolerations, taint)]
-    return Verdict(run=not taints, stay=all(taint["effect"] != "NoExecute" for taint in taints))
+    return NodeEligibility(run=not taints, stay=all(taint["effect"] != "NoExecute" for taint in taints))
 
 
 def is_updated(owner: Object, pod: Object, hash_value: str) -> bool:
@@ -112,21 +112,21 @@ def allows_surge(owner: Object) -> bool:
     return strategy.get("type") != "OnDelete" and limits(owner, 100)[0] > 0
 
 
-class Pair(NamedTuple):
+class DaemonPodPair(NamedTuple):
     """The pods of one node that are not being deleted: at most one of the new template and one of an old one."""
 
     new: Object | None
     old: Object | None
 
 
-def find_pair(owner: Object, pods: Objects, hash_value: str) -> Pair | None:
-    """None if the node has two pods of the new template, or two of old ones."""
+def find_pair(owner: Object, pods: Objects, hash_value: str) -> DaemonPodPair | None:
+    """Sorts a node's pods into new and old. Returns None if there are two of either."""
     alive = [pod for pod in pods if not is_deleting(pod)]
     new = [pod for pod in alive if is_updated(owner, pod, hash_value)]
     old = [pod for pod in alive if not is_updated(owner, pod, hash_value)]
     if len(new) > 1 or len(old) > 1:
         return None
-    return Pair(new[0] if new else None, old[0] if old else None)
+    return DaemonPodPair(new[0] if new else None, old[0] if old else None)
 
 
 def plan_update(
@@ -156,12 +156,12 @@ def plan_update(
 
 
 def _plan_surge(
-    pairs: Mapping[str, Pair | None], max_surge: int, is_available: Callable[[Object], bool]
+    pairs: Mapping[str, DaemonPodPair | None], max_surge: int, is_available: Callable[[Object], bool]
 ) -> tuple[Objects, list[str]]:
     surging = 0
     free: list[str] = []
     candidates: list[str] = []
-    doomed: Objects = []
+    to_delete: Objects = []
     for node, pair in pairs.items():
         if pair is None:
             surging += 1
@@ -170,7 +170,7 @@ def _plan_surge(
         elif pair.new is None:
             (candidates if is_available(pair.old) else free).append(node)
         elif is_available(pair.new):
-            doomed.append(pair.old)
+            to_delete.append(pair.old)
         else:
             surging += 1
-    return doomed, free + candidates[: max(max_surge - surging, 0)]
+    return to_delete, free + candidates[: max(max_surge - surging, 0)]

@@ -1,27 +1,36 @@
-"""DaemonSets: runs one pod on every matching node, and replaces the pods when the template changes.
+"""The DaemonSet controller: runs one pod on every eligible node, and replaces the pods when the template changes.
 
 One reconcile: adopt and release pods; find the revision of the template; create a pod on each node that lacks one; delete pods
 that failed, are duplicates or may not be on their node; with RollingUpdate, replace old pods within maxUnavailable or maxSurge;
 write the status. daemon_pods.py decides which pods belong where.
-Source of the rules: Kubernetes pkg/controller/daemon.
+Upstream: pkg/controller/daemon.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, Objects, is_deleting, is_ready, key_of
 from apiserver.controllers import revisions
-from apiserver.controllers.controller import Context
-from apiserver.controllers.daemon_pods import Verdict, allows_surge, build_pod, is_updated, judge, node_of, plan_update
+from apiserver.controllers.controller import ControllerContext
+from apiserver.controllers.daemon_pods import (
+    NodeEligibility,
+    allows_surge,
+    build_pod,
+    is_updated,
+    node_eligibility,
+    node_of,
+    plan_update,
+)
 from apiserver.controllers.ownership import claim, index_orphans
 from apiserver.controllers.pod_control import BURST, PODS, is_namespace_terminating
 from apiserver.controllers.pod_owner import PodOwnerController
-from apiserver.controllers.pods import gather_s, is_available, oldest_first
+from apiserver.controllers.pods import batch_period_s, is_available, oldest_first
 from apiserver.errors import StatusError
 from apiserver.objects.meta import label_selector_of
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
-FIRST_FAILED_WAIT_S, LAST_FAILED_WAIT_S = 1.0, 900.0
-"""A pod that failed on a node is replaced after this time. It doubles with each failure until there is none for half an hour."""
+INITIAL_BACKOFF_S, MAX_BACKOFF_S = 1.0, 900.0
+"""The backoff before a failed daemon pod is replaced. It doubles per failure, and resets after 30 minutes without one.
+"""
 
 
 class DaemonSetController(PodOwnerController):
@@ -30,7 +39,7 @@ class DaemonSetController(PodOwnerController):
     kind = "DaemonSet"
     component = "daemonset-controller"
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._nodes = context.informers.informer("nodes")
         self._revisions = context.informers.informer(revisions.REVISIONS)
@@ -42,7 +51,7 @@ class DaemonSetController(PodOwnerController):
     # ------------------------------------------------------------------------------------------------ events
 
     def _delay_s(self, owner: Object) -> float:
-        return gather_s(len(self._nodes.store))
+        return batch_period_s(len(self._nodes.store))
 
     def _owner_deleted(self, owner: Object) -> None:
         super()._owner_deleted(owner)
@@ -59,7 +68,7 @@ class DaemonSetController(PodOwnerController):
         if same_labels and (old.get("spec") or {}).get("taints") == (node.get("spec") or {}).get("taints"):
             return
         for owner in self._owners.list():
-            if judge(owner, old) != judge(owner, node):
+            if node_eligibility(owner, old) != node_eligibility(owner, node):
                 self.enqueue(owner)
 
     # ------------------------------------------------------------------------------------------------ reconcile
@@ -84,14 +93,14 @@ class DaemonSetController(PodOwnerController):
         by_node: dict[str, Objects] = {}
         for pod in oldest_first(pods):
             by_node.setdefault(node_of(pod), []).append(pod)
-        verdicts = {node["metadata"]["name"]: judge(owner, node) for node in self._nodes.list()}
+        eligibilities = {node["metadata"]["name"]: node_eligibility(owner, node) for node in self._nodes.list()}
         failure: StatusError | None = None
         if self._expectations.satisfied(key):
             try:
-                await self._manage(key, owner, verdicts, by_node, hash_value, now_s)
+                await self._manage(key, owner, eligibilities, by_node, hash_value, now_s)
             except StatusError as error:
                 failure = error
-        await self._write_status(owner, verdicts, by_node, hash_value, history.collisions, now_s)
+        await self._write_status(owner, eligibilities, by_node, hash_value, history.collisions, now_s)
         if failure is not None and not is_namespace_terminating(failure):
             raise failure
         live_hashes = {(pod["metadata"].get("labels") or {}).get(revisions.REVISION_LABEL) for pod in pods}
@@ -103,41 +112,41 @@ class DaemonSetController(PodOwnerController):
         self,
         key: str,
         owner: Object,
-        verdicts: dict[str, Verdict],
+        eligibilities: dict[str, NodeEligibility],
         by_node: dict[str, Objects],
         hash_value: str,
         now_s: float,
     ) -> None:
-        """by_node: the pods of each node, oldest first."""
+        """Creates and deletes daemon pods. `by_node` has the pods of each node, oldest first."""
         needing: list[str] = []
-        doomed: Objects = []
-        for node, verdict in verdicts.items():
-            missing, surplus = self._check_node(key, owner, node, verdict, by_node.get(node, []), hash_value)
+        to_delete: Objects = []
+        for node, eligibility in eligibilities.items():
+            missing, surplus = self._check_node(key, owner, node, eligibility, by_node.get(node, []), hash_value)
             needing += missing
-            doomed += surplus
+            to_delete += surplus
         for node, found in by_node.items():
-            if node not in verdicts:
+            if node not in eligibilities:
                 # The node is gone. Its pods are deleted by the pod garbage collector, except those that never reached it.
-                doomed += [pod for pod in found if not pod["spec"].get("nodeName") and not is_deleting(pod)]
-        if not needing and not doomed and (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete":
-            wanted = {node: by_node.get(node, []) for node, verdict in verdicts.items() if verdict.run}
-            doomed, needing = plan_update(
+                to_delete += [pod for pod in found if not pod["spec"].get("nodeName") and not is_deleting(pod)]
+        if not needing and not to_delete and (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete":
+            wanted = {node: by_node.get(node, []) for node, eligibility in eligibilities.items() if eligibility.run}
+            to_delete, needing = plan_update(
                 owner, wanted, hash_value, len(wanted), lambda pod: _is_available(owner, pod, now_s)
             )
-        needing, doomed = needing[:BURST], doomed[:BURST]
-        if not needing and not doomed:
+        needing, to_delete = needing[:BURST], to_delete[:BURST]
+        if not needing and not to_delete:
             return
         create = [build_pod(owner, node, hash_value) for node in needing]
-        await self._control.change(key, owner, create=create, delete=doomed)
+        await self._control.change(key, owner, create=create, delete=to_delete)
 
     def _check_node(
-        self, key: str, owner: Object, node: str, verdict: Verdict, pods: Objects, hash_value: str
+        self, key: str, owner: Object, node: str, eligibility: NodeEligibility, pods: Objects, hash_value: str
     ) -> tuple[list[str], Objects]:
         """Returns ([node] if a pod is missing there, the pods to delete) for one node. pods: oldest first."""
         alive = [pod for pod in pods if not is_deleting(pod)]
-        if not verdict.stay:
+        if not eligibility.stay:
             return [], alive
-        doomed: Objects = []
+        to_delete: Objects = []
         running: Objects = []
         for pod in alive:
             phase = (pod.get("status") or {}).get("phase")
@@ -152,23 +161,23 @@ class DaemonSetController(PodOwnerController):
                 self._recorder.event(owner, "Warning", "FailedDaemonPod", message)
             else:
                 continue
-            doomed.append(pod)
-        if not pods and verdict.run:
+            to_delete.append(pod)
+        if not pods and eligibility.run:
             return [node], []
         if not allows_surge(owner):
-            return [], doomed + running[1:]
+            return [], to_delete + running[1:]
         new = [pod for pod in running if is_updated(owner, pod, hash_value)]
         old = [pod for pod in running if not is_updated(owner, pod, hash_value)]
-        return ([node] if not running and not doomed and verdict.run else []), doomed + new[1:] + old[1:]
+        return ([node] if not running and not to_delete and eligibility.run else []), to_delete + new[1:] + old[1:]
 
     def _may_replace(self, key: str, owner: Object, node: str) -> bool:
-        """Whether a failed pod may be replaced now; after repeated failures the waits become longer."""
+        """Whether the backoff for replacing a failed pod on this node has expired."""
         now_s = self._clock.monotonic_s()
         known = (owner["metadata"]["uid"], node)
         since_s, failures = self._failed.get(known, (now_s, 0))
-        if now_s - since_s > 2 * LAST_FAILED_WAIT_S:
+        if now_s - since_s > 2 * MAX_BACKOFF_S:
             failures = 0  # the last ones were long ago
-        left_s = since_s + back_off_s(failures, FIRST_FAILED_WAIT_S, LAST_FAILED_WAIT_S) - now_s
+        left_s = since_s + backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) - now_s
         if left_s > 0:
             self.queue.add_after(key, left_s)
             return False
@@ -180,18 +189,20 @@ class DaemonSetController(PodOwnerController):
     async def _write_status(
         self,
         owner: Object,
-        verdicts: dict[str, Verdict],
+        eligibilities: dict[str, NodeEligibility],
         by_node: dict[str, Objects],
         hash_value: str,
         collisions: int,
         now_s: float,
     ) -> None:
-        wanted = [node for node, verdict in verdicts.items() if verdict.run]
+        wanted = [node for node, eligibility in eligibilities.items() if eligibility.run]
         oldest = [by_node[node][0] for node in wanted if node in by_node]
         available = sum(_is_available(owner, pod, now_s) for pod in oldest)
         status: Object = {
             "currentNumberScheduled": len(oldest),
-            "numberMisscheduled": sum(node in by_node for node, verdict in verdicts.items() if not verdict.run),
+            "numberMisscheduled": sum(
+                node in by_node for node, eligibility in eligibilities.items() if not eligibility.run
+            ),
             "desiredNumberScheduled": len(wanted),
             "numberReady": sum(map(is_ready, oldest)),
             "observedGeneration": owner["metadata"].get("generation", 0),

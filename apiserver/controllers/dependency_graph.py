@@ -1,9 +1,9 @@
-"""Which objects own which: the graph of the owner references of all objects, for the garbage collector.
+"""The garbage collector's dependency graph, built from the owner references of all objects.
 
 Informers watch every resource that can be listed, watched and deleted; only its metadata, unless another controller watches whole
 objects. They index objects by the uids of their owners, and one table here maps each uid to its object.
 
-Source of the rules: Kubernetes pkg/controller/garbagecollector/graph_builder.go.
+Upstream: pkg/controller/garbagecollector/graph_builder.go.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ log = logging.getLogger(__name__)
 FOREGROUND = "foregroundDeletion"
 SYNC_S = 30.0
 """How long to wait for the first list of new resources. One that cannot be listed must not stop the others."""
-DEFINITIONS = ("apiextensions.k8s.io", "customresourcedefinitions")
+CRDS = ("apiextensions.k8s.io", "customresourcedefinitions")
 IGNORED = {("", "events"), ("events.k8s.io", "events")}
 """There are many events, they are short-lived and have no owners. Kubernetes ignores the same resources."""
 
 
-class Place(NamedTuple):
+class ObjectLocation(NamedTuple):
     """An object's resource, and its key there."""
 
     resource: ServedResource
@@ -44,10 +44,10 @@ class Place(NamedTuple):
 
 
 class DependencyGraph:
-    """The graph. `discover_resources` has to be called before anything else, and again when the served resources change.
+    """The graph. Call `discover_resources` before anything else, and again when the served resources change.
 
-    enqueue                called with the uid of each object whose owners or dependents have to be checked
-    on_definition_changed  called when the served resources may have changed
+    `enqueue` is called with the UID of each object whose owners or dependents need a check. `on_crd_changed` is called
+    when the served resources may have changed.
     """
 
     def __init__(
@@ -55,15 +55,15 @@ class DependencyGraph:
         client: Client,
         informers: InformerFactory,
         enqueue: Callable[[str], object],
-        on_definition_changed: Callable[[Object], object],
+        on_crd_changed: Callable[[Object], object],
     ) -> None:
         self._client = client
         self._informers = informers
         self._enqueue = enqueue
-        self._on_definition_changed = on_definition_changed
+        self._on_crd_changed = on_crd_changed
         self._discovery = Discovery([], [])
         self._monitors: dict[tuple[str, str], tuple[ServedResource, Informer]] = {}
-        self._places: dict[str, Place] = {}
+        self._locations: dict[str, ObjectLocation] = {}
         self._synced = asyncio.Event()
 
     # ---- reading ----
@@ -77,25 +77,25 @@ class DependencyGraph:
         await self._synced.wait()
 
     def find(self, uid: str) -> Object | None:
-        place = self._places.get(uid)
-        if place is None:
+        location = self._locations.get(uid)
+        if location is None:
             return None
-        monitor = self._monitors.get((place.resource.name.group, place.resource.name.plural))
-        obj = None if monitor is None else monitor[1].store.find(place.key)
+        monitor = self._monitors.get((location.resource.name.group, location.resource.name.plural))
+        obj = None if monitor is None else monitor[1].store.find(location.key)
         return obj if obj is not None and obj["metadata"]["uid"] == uid else None
 
-    def place_of(self, uid: str) -> Place:
-        """Where an object is that `find` returns."""
-        return self._places[uid]
+    def location_of(self, uid: str) -> ObjectLocation:
+        """Returns the resource and key of an object that `find` returns."""
+        return self._locations[uid]
 
     def dependents(self, uid: str) -> list[tuple[ServedResource, Object]]:
         """The objects that name this owner, each with its resource."""
         found = []
         for _, monitor in self._monitors.values():
             for dependent in monitor.owned_by(uid):
-                place = self._places.get(dependent["metadata"]["uid"])
-                if place is not None:
-                    found.append((place.resource, dependent))
+                location = self._locations.get(dependent["metadata"]["uid"])
+                if location is not None:
+                    found.append((location.resource, dependent))
         return found
 
     def find_kind(self, api_version: str, kind: str) -> ServedResource | None:
@@ -106,7 +106,7 @@ class DependencyGraph:
 
     def is_named(self, owner: Object, reference: Object) -> bool:
         """Whether a reference with the uid of an existing owner also has its group, kind and name."""
-        resource = self.place_of(owner["metadata"]["uid"]).resource
+        resource = self.location_of(owner["metadata"]["uid"]).resource
         found = (resource.name.group, resource.kind, owner["metadata"]["name"])
         return found == (reference["apiVersion"].rpartition("/")[0], reference["kind"], reference["name"])
 
@@ -146,8 +146,8 @@ class DependencyGraph:
             on_update=self._on_update,
             on_delete=self._on_delete,
         )
-        if key == DEFINITIONS:
-            monitor.add_handler(on_change=self._on_definition_changed, on_delete=self._on_definition_changed)
+        if key == CRDS:
+            monitor.add_handler(on_change=self._on_crd_changed, on_delete=self._on_crd_changed)
         return monitor
 
     def _forget(self, key: tuple[str, str], monitor: Informer) -> None:
@@ -160,7 +160,7 @@ class DependencyGraph:
     # ---- changes of objects ----
 
     def _on_add(self, resource: ServedResource, obj: Object) -> None:
-        self._places[obj["metadata"]["uid"]] = Place(resource, key_of(obj))
+        self._locations[obj["metadata"]["uid"]] = ObjectLocation(resource, key_of(obj))
         self._check(obj)
 
     def _check(self, obj: Object) -> None:
@@ -182,7 +182,7 @@ class DependencyGraph:
 
     def _on_delete(self, obj: Object) -> None:
         uid = obj["metadata"]["uid"]
-        self._places.pop(uid, None)
+        self._locations.pop(uid, None)
         for _, dependent in self.dependents(uid):
             self._enqueue(dependent["metadata"]["uid"])
         for owner in obj["metadata"].get("ownerReferences") or ():

@@ -1,4 +1,4 @@
-"""Deployments: keeps one ReplicaSet per version of the template, and moves the replicas to the newest.
+"""The Deployment controller: keeps one ReplicaSet per template revision, and rolls replicas over to the newest.
 
 One reconcile makes one step and writes the status; the change that it causes leads to the next reconcile:
 
@@ -10,13 +10,13 @@ One reconcile makes one step and writes the status; the change that it causes le
                           when complete: delete old ReplicaSets beyond revisionHistoryLimit
 
 rollout.py computes the sizes, deployment_status.py the status. Every write fails with a Conflict if the object has changed since
-the informer showed it, and the Deployment is reconciled again. Source of the rules: Kubernetes pkg/controller/deployment.
+the informer showed it, and the Deployment is reconciled again. Upstream: pkg/controller/deployment.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, Objects, controller_of, find_condition, is_deleting, is_finished, key_of
-from apiserver.controllers.controller import Context, ObjectController, delete_object
+from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object
 from apiserver.controllers.deployment_status import (
     build_status,
     count,
@@ -24,7 +24,7 @@ from apiserver.controllers.deployment_status import (
     is_complete,
     note_found,
     note_pause,
-    set_verdict,
+    set_deployment_condition,
 )
 from apiserver.controllers.ownership import claim, controller_reference, index_orphans, owner_of, selector_matches
 from apiserver.controllers.pods import annotation_int, oldest_first
@@ -67,7 +67,7 @@ _NOT_COPIED = (
 class DeploymentController(ObjectController):
     resource = DEPLOYMENTS
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._sets = context.informers.informer(REPLICA_SETS)
         self._pods = context.informers.informer(PODS)
@@ -210,7 +210,7 @@ class DeploymentController(ObjectController):
             message = f"Scaled up replica set {name} from 0 to {size}"
             self._recorder.event(deployment, "Normal", "ScalingReplicaSet", message)
         created = f'Created new replica set "{name}"'
-        set_verdict(deployment["status"], "Progressing", "True", "NewReplicaSetCreated", created, now_s)
+        set_deployment_condition(deployment["status"], "Progressing", "True", "NewReplicaSetCreated", created, now_s)
         return new
 
     def _build_new(self, deployment: Object, old: Objects, revision: str) -> Object:
@@ -295,7 +295,7 @@ class DeploymentController(ObjectController):
             await self._client.update_status(DEPLOYMENTS, {**deployment, "status": status})
 
     def _revisit(self, key: str, deployment: Object, status: Object, now_s: float) -> None:
-        """Reconciles again when progressDeadlineSeconds are over, because a rollout that is stuck changes no objects."""
+        """Requeues the Deployment for its progress deadline, because a stuck rollout causes no events."""
         progressing = find_condition({"status": status}, "Progressing")
         left_s = deadline_in_s(deployment, progressing, now_s)
         if left_s != float("inf"):

@@ -1,4 +1,4 @@
-"""The status of a Deployment: counts and conditions, which `kubectl rollout status` and `kubectl wait` read. Pure functions.
+"""Computes the status of a Deployment: the counts and conditions that `kubectl rollout status` reads.
 
     Available    True  MinimumReplicasAvailable     at least replicas - maxUnavailable pods are available
                  False MinimumReplicasUnavailable
@@ -7,7 +7,7 @@
                  Unknown DeploymentPaused, DeploymentResumed
     ReplicaFailure                                  copied from the ReplicaSets
 
-Source of the rules: Kubernetes pkg/controller/deployment/progress.go and sync.go (calculateStatus).
+Upstream: pkg/controller/deployment/progress.go and sync.go (calculateStatus).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def _sum(replica_sets: Objects, field: str) -> int:
 
 
 def count(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
-    """The new status without a verdict on the progress, which is not judged while a Deployment is paused or scaled.
+    """Computes the status without evaluating progress, as for a paused or scaling Deployment.
 
     `deployment` has the status as last written.
     """
@@ -52,14 +52,14 @@ def count(deployment: Object, new: Object | None, old: Objects, now_s: float) ->
         verdict = ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     else:
         verdict = ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
-    set_verdict(status, "Available", *verdict, now_s)
+    set_deployment_condition(status, "Available", *verdict, now_s)
     return status
 
 
 def build_status(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
     """The new status during and after a rollout."""
     status = count(deployment, new, old, now_s)
-    _judge_progress(deployment, new, status, now_s)
+    _update_progressing(deployment, new, status, now_s)
     conditions = [each for each in status["conditions"] if each["type"] != "ReplicaFailure"]
     for replica_set in [*([new] if new is not None else []), *old]:
         failure = find_condition(replica_set, "ReplicaFailure")
@@ -70,8 +70,10 @@ def build_status(deployment: Object, new: Object | None, old: Objects, now_s: fl
     return status
 
 
-def set_verdict(status: Object, type: str, value: str, reason: str, message: str, now_s: float, **others: str) -> None:
-    """Sets a condition in the status, in place. others: further fields of it."""
+def set_deployment_condition(
+    status: Object, type: str, value: str, reason: str, message: str, now_s: float, **others: str
+) -> None:
+    """Sets a condition in the status, in place. `others` are further fields of the condition."""
     condition = {"type": type, "status": value, "reason": reason, "message": message, **others}
     set_condition(status, condition, format_time(now_s), "lastUpdateTime")
 
@@ -87,15 +89,17 @@ def note_pause(deployment: Object, now_s: float) -> bool:
     verdict = (
         ("DeploymentPaused", "Deployment is paused") if is_paused else ("DeploymentResumed", "Deployment is resumed")
     )
-    set_verdict(deployment.setdefault("status", {}), "Progressing", "Unknown", *verdict, now_s)
+    set_deployment_condition(deployment.setdefault("status", {}), "Progressing", "Unknown", *verdict, now_s)
     return True
 
 
 def note_found(deployment: Object, new: Object, now_s: float) -> None:
-    """Starts the deadline of a rollout whose ReplicaSet existed before anything was said about its progress."""
+    """Starts the progress deadline if the new ReplicaSet exists but the condition Progressing does not."""
     if has_deadline(deployment) and find_condition(deployment, "Progressing") is None:
         message = f'Found new replica set "{new["metadata"]["name"]}"'
-        set_verdict(deployment.setdefault("status", {}), "Progressing", "True", "FoundNewReplicaSet", message, now_s)
+        set_deployment_condition(
+            deployment.setdefault("status", {}), "Progressing", "True", "FoundNewReplicaSet", message, now_s
+        )
 
 
 def is_complete(deployment: Object, status: Object) -> bool:
@@ -113,7 +117,7 @@ def has_deadline(deployment: Object) -> bool:
     return (deployment["spec"].get("progressDeadlineSeconds") or NO_DEADLINE) != NO_DEADLINE
 
 
-def _judge_progress(deployment: Object, new: Object | None, status: Object, now_s: float) -> None:
+def _update_progressing(deployment: Object, new: Object | None, status: Object, now_s: float) -> None:
     """Sets or removes the condition Progressing."""
     if not has_deadline(deployment):
         status["conditions"] = [each for each in status["conditions"] if each["type"] != "Progressing"]
@@ -127,14 +131,16 @@ def _judge_progress(deployment: Object, new: Object | None, status: Object, now_
         named = f'ReplicaSet "{new["metadata"]["name"]}"'
     if is_complete(deployment, status):
         message = f"{named} has successfully progressed."
-        set_verdict(status, "Progressing", "True", "NewReplicaSetAvailable", message, now_s)
+        set_deployment_condition(status, "Progressing", "True", "NewReplicaSetAvailable", message, now_s)
     elif _has_progressed(deployment.get("status") or {}, status):
         since = format_time(now_s)  # the deadline counts from the last progress, also if the condition stays the same
         message = f"{named} is progressing."
-        set_verdict(status, "Progressing", "True", "ReplicaSetUpdated", message, now_s, lastUpdateTime=since)
+        set_deployment_condition(
+            status, "Progressing", "True", "ReplicaSetUpdated", message, now_s, lastUpdateTime=since
+        )
     elif deadline_in_s(deployment, old, now_s) < 0:
         message = f"{named} has timed out progressing."
-        set_verdict(status, "Progressing", "False", "ProgressDeadlineExceeded", message, now_s)
+        set_deployment_condition(status, "Progressing", "False", "ProgressDeadlineExceeded", message, now_s)
 
 
 def _has_progressed(before: Object, now: Object) -> bool:
@@ -144,7 +150,9 @@ def _has_progressed(before: Object, now: Object) -> bool:
 
 
 def deadline_in_s(deployment: Object, progressing: Object | None, now_s: float) -> float:
-    """Seconds until the rollout counts as stuck; infinite if it has no deadline, is paused or has ended."""
+    """Seconds until the progress deadline. Infinite if there is none, or if the rollout is paused, complete or timed
+    out.
+    """
     settled = ("NewReplicaSetAvailable", "ProgressDeadlineExceeded", "DeploymentPaused")
     if progressing is None or not has_deadline(deployment) or progressing.get("reason") in settled:
         return float("inf")

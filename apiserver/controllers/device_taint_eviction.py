@@ -1,8 +1,8 @@
-"""Deletes pods that use devices with NoExecute taints, and reports in each DeviceTaintRule what it does or would do.
+"""Device taint eviction: evicts pods whose devices have NoExecute taints, and updates the status of DeviceTaintRules.
 
-A taint comes from the driver, in a ResourceSlice, or from a DeviceTaintRule. The claim tolerates it, not the pod. The time of a
-toleration starts when the taint was added. As in Kubernetes, only tolerations that name the effect NoExecute count here, although
-others are enough to get a tainted device. Source of the rules: Kubernetes pkg/controller/devicetainteviction.
+A taint comes from the driver, in a ResourceSlice, or from a DeviceTaintRule. The ResourceClaim tolerates it, not the
+pod. A toleration's time starts when the taint was added. As upstream, only tolerations that name the effect NoExecute
+count here, although others are enough to allocate a tainted device. Upstream: pkg/controller/devicetainteviction.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, key_of, split_key
-from apiserver.controllers.controller import Context
+from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.pods import node_name_of
 from apiserver.controllers.resource_claims import CLAIMS
 from apiserver.controllers.taint_eviction import NO_EXECUTE, PODS, PodEviction
@@ -42,7 +42,7 @@ class DeviceTaintEvictionController(PodEviction):
     event_reason = "DeviceTaintManagerEviction"
     disruption = ("DeletionByDeviceTaintManager", "Device Taint manager: deleting due to NoExecute taint")
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._claims = context.informers.informer(CLAIMS)
         self._slices = context.informers.informer(SLICES)
@@ -57,7 +57,7 @@ class DeviceTaintEvictionController(PodEviction):
         self._slices.add_handler(on_add=self._slice_seen, on_update=self._slice_seen, on_delete=self._slice_seen)
         self._rules.add_handler(on_add=self._rule_seen, on_update=self._rule_updated, on_delete=self._rule_gone)
 
-    # ---- what may change the time of a pod
+    # ---- events that may change a pod's eviction time
 
     def _pod_seen(self, pod: Object) -> None:
         if node_name_of(pod) and claim_names(pod):
@@ -109,28 +109,28 @@ class DeviceTaintEvictionController(PodEviction):
             await self._report(rule)
 
     def _left_s(self, pod: Object, waited_s: float) -> float | None:
-        ends = list(self._ends(pod, self._evicting_rules()))
-        self._report_later(ends)
-        return min(end_s for end_s, _ in ends) - self._clock.now_s() if ends else None
+        evictions = list(self._eviction_times(pod, self._evicting_rules()))
+        self._report_later(evictions)
+        return min(evict_s for evict_s, _ in evictions) - self._clock.now_s() if evictions else None
 
     async def _evict(self, pod: Object) -> None:
-        ends = list(self._ends(pod, self._evicting_rules()))
+        evictions = list(self._eviction_times(pod, self._evicting_rules()))
         await super()._evict(pod)
-        self._evicted.update({rule["metadata"]["uid"] for _, rule in ends if rule is not None})
-        self._report_later(ends)
+        self._evicted.update({rule["metadata"]["uid"] for _, rule in evictions if rule is not None})
+        self._report_later(evictions)
 
-    def _report_later(self, ends: list[tuple[float, Object | None]]) -> None:
-        for _, rule in ends:
+    def _report_later(self, evictions: list[tuple[float, Object | None]]) -> None:
+        for _, rule in evictions:
             if rule is not None:
                 self.queue.add_after(key_of(rule), STATUS_S)
 
     def _evicting_rules(self) -> Objects:
         return [rule for rule in self._rules.list() if _is_evicting(rule["spec"]["taint"])]
 
-    def _ends(self, pod: Object, rules: Objects) -> Iterator[tuple[float, Object | None]]:
-        """When each taint of the pod's devices ends the pod, in seconds since the epoch, and the rule that it comes from.
+    def _eviction_times(self, pod: Object, rules: Objects) -> Iterator[tuple[float, Object | None]]:
+        """Yields the eviction time (seconds since the epoch) and the source rule for each taint of the pod's devices.
 
-        rules: taken as if their effect was NoExecute.
+        The `rules` are treated as if their effect were NoExecute.
         """
         if not node_name_of(pod):
             return
@@ -217,7 +217,11 @@ class DeviceTaintEvictionController(PodEviction):
         """The keys of the pods that are not deleted yet."""
         for key in dict.fromkeys(chain.from_iterable(map(_users, self._claims.list()))):
             pod = self._pods.store.find(key)
-            if pod is not None and not is_deleting(pod) and any(found is rule for _, found in self._ends(pod, [rule])):
+            if (
+                pod is not None
+                and not is_deleting(pod)
+                and any(found is rule for _, found in self._eviction_times(pod, [rule]))
+            ):
                 yield key
 
     def _count_devices(self, rule: Object) -> tuple[int, int]:
@@ -258,7 +262,7 @@ def _is_evicting(taint: Object) -> bool:
 
 
 def _tolerated_s(tolerations: Iterable[Object], taint: Object) -> float | None:
-    """For how long the taint is tolerated after it was added; None for ever."""
+    """Seconds for which the taint is tolerated after it was added, or None for no limit."""
     times = [
         toleration.get("tolerationSeconds")
         for toleration in tolerations

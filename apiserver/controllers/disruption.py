@@ -1,4 +1,4 @@
-"""PodDisruptionBudgets: computes how many pods of each may be evicted now.
+"""The disruption controller: computes how many evictions each PodDisruptionBudget (PDB) allows now.
 
     expectedPods        the replicas in the specs of the pods' controllers, or the number of matching pods
     desiredHealthy      minAvailable of these, or expectedPods - maxUnavailable
@@ -7,7 +7,7 @@
 
 The API server lowers disruptionsAllowed with each eviction and adds the pod to status.disruptedPods. The entry is removed when
 the pod is being deleted, or after DISRUPTED_S if that did not happen.
-Source of the rules: Kubernetes pkg/controller/disruption.
+Upstream: pkg/controller/disruption.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from apiserver.client import (
     is_ready,
     key_of,
 )
-from apiserver.controllers.controller import Context, ObjectController, if_changed
+from apiserver.controllers.controller import ControllerContext, ObjectController, if_changed
 from apiserver.controllers.ownership import owner_of
-from apiserver.controllers.pods import gather_s, watch_members
+from apiserver.controllers.pods import batch_period_s, watch_members
 from apiserver.controllers.rollout import scaled
 from apiserver.errors import StatusError
 from apiserver.objects.meta import (
@@ -59,7 +59,7 @@ class DisruptionController(ObjectController):
     resource = BUDGETS
     workers = 1
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         self._owners = {kind: context.informers.informer(resource) for kind, resource in _SCALED.items()}
@@ -75,35 +75,35 @@ class DisruptionController(ObjectController):
 
     def _pod_seen(self, pod: Object) -> None:
         metadata = pod["metadata"]
-        budgets = [b for b in self._objects.list(metadata["namespace"]) if _selector(b).matches(metadata.get("labels"))]
-        for budget in budgets:
-            expected = (budget.get("status") or {}).get("expectedPods") or 0
-            self.queue.add_after(key_of(budget), gather_s(expected))
-        if len(budgets) > 1:  # such a pod cannot be evicted
-            name, chosen = f'Pod "{metadata["namespace"]}"/"{metadata["name"]}"', budgets[0]["metadata"]["name"]
+        pdbs = [b for b in self._objects.list(metadata["namespace"]) if _selector(b).matches(metadata.get("labels"))]
+        for pdb in pdbs:
+            expected = (pdb.get("status") or {}).get("expectedPods") or 0
+            self.queue.add_after(key_of(pdb), batch_period_s(expected))
+        if len(pdbs) > 1:  # such a pod cannot be evicted
+            name, chosen = f'Pod "{metadata["namespace"]}"/"{metadata["name"]}"', pdbs[0]["metadata"]["name"]
             message = f'{name} matches multiple PodDisruptionBudgets.  Chose "{chosen}" arbitrarily.'
             self._recorder.event(pod, "Warning", "MultiplePodDisruptionBudgets", message)
 
     def _owner_seen(self, owner: Object) -> None:
-        for budget in self._objects.list(owner["metadata"]["namespace"]):
-            self.enqueue(budget)
+        for pdb in self._objects.list(owner["metadata"]["namespace"]):
+            self.enqueue(pdb)
 
     # ------------------------------------------------------------------------------------------------ reconcile
 
-    async def reconcile_object(self, key: str, budget: Object) -> None:
-        selector, found = _selector(budget), self._pods.list(budget["metadata"]["namespace"])
+    async def reconcile_object(self, key: str, pdb: Object) -> None:
+        selector, found = _selector(pdb), self._pods.list(pdb["metadata"]["namespace"])
         pods = [pod for pod in found if selector.matches(pod["metadata"].get("labels"))]
         if not pods:
-            self._recorder.event(budget, "Normal", "NoPods", "No matching pods found")
+            self._recorder.event(pdb, "Normal", "NoPods", "No matching pods found")
         try:
-            expected, desired = await self._expect(budget, pods)
+            expected, desired = await self._expect(pdb, pods)
         except StatusError as error:
             message = f"Failed to calculate the number of expected pods: {error.message}"
-            self._recorder.event(budget, "Warning", "CalculateExpectedPodCountFailed", message)
-            await self._write(budget, {**(budget.get("status") or {}), "disruptionsAllowed": 0}, error.message)
+            self._recorder.event(pdb, "Warning", "CalculateExpectedPodCountFailed", message)
+            await self._write(pdb, {**(pdb.get("status") or {}), "disruptionsAllowed": 0}, error.message)
             return
         now_s = self._clock.now_s()
-        disrupted, recheck_s = self._disrupted(budget, pods, now_s)
+        disrupted, recheck_s = self._disrupted(pdb, pods, now_s)
         healthy = sum(
             is_ready(pod) and not is_deleting(pod) and pod["metadata"]["name"] not in disrupted for pod in pods
         )
@@ -112,20 +112,20 @@ class DisruptionController(ObjectController):
             "desiredHealthy": desired,
             "disruptionsAllowed": max(healthy - desired, 0) if expected > 0 else 0,
             "expectedPods": expected,
-            "observedGeneration": budget["metadata"].get("generation", 0),
+            "observedGeneration": pdb["metadata"].get("generation", 0),
         }
         if disrupted:
             status["disruptedPods"] = disrupted
-        await self._write(budget, status)
+        await self._write(pdb, status)
         self.reconcile_after(key, recheck_s)
 
-    async def _expect(self, budget: Object, pods: Objects) -> tuple[int, int]:
+    async def _expect(self, pdb: Object, pods: Objects) -> tuple[int, int]:
         """Returns (expectedPods, desiredHealthy). Raises StatusError if the scale of the pods' controllers cannot be read."""
-        spec = budget["spec"]
+        spec = pdb["spec"]
         least, most = spec.get("minAvailable"), spec.get("maxUnavailable")
         if (most is not None or isinstance(least, str)) and not all(map(controller_of, pods)):
             self._recorder.event(
-                budget, "Warning", "UnmanagedPods", _UNMANAGED.format(go_label_selector(spec.get("selector")))
+                pdb, "Warning", "UnmanagedPods", _UNMANAGED.format(go_label_selector(spec.get("selector")))
             )
         if most is not None:
             expected = await self._expected_scale(pods)
@@ -161,7 +161,7 @@ class DisruptionController(ObjectController):
         return counted["metadata"]["uid"], int(counted["spec"].get("replicas", 1))
 
     async def _read_scale(self, reference: Object, pod: Object) -> int:
-        """Reads the scale subresource of another kind. Raises StatusError with Kubernetes' text if there is none."""
+        """Reads the scale subresource of another kind. Raises StatusError with upstream's message if there is none."""
         metadata, kind = pod["metadata"], reference["kind"]
         group = str(reference["apiVersion"]).rpartition("/")[0]
         if (group, kind) not in self._plurals:
@@ -178,37 +178,37 @@ class DisruptionController(ObjectController):
             raise StatusError(500, "InternalError", message) from error
         return int((found.get("spec") or {}).get("replicas") or 0)
 
-    def _disrupted(self, budget: Object, pods: Objects, now_s: float) -> tuple[dict[str, str], float | None]:
+    def _disrupted(self, pdb: Object, pods: Objects, now_s: float) -> tuple[dict[str, str], float | None]:
         """Returns status.disruptedPods without old entries, and the seconds until the next entry becomes too old."""
         kept: dict[str, str] = {}
         waits: list[float] = []
         alive = {pod["metadata"]["name"]: pod for pod in pods if not is_deleting(pod)}
-        for name, since in ((budget.get("status") or {}).get("disruptedPods") or {}).items():
+        for name, since in ((pdb.get("status") or {}).get("disruptedPods") or {}).items():
             if name not in alive:
                 continue
             left_s = parse_time(since) + DISRUPTED_S - now_s
             if left_s < 0:
-                message = f"Pod {name} was expected to be deleted by PDB {budget['metadata']['name']} but it wasn't"
+                message = f"Pod {name} was expected to be deleted by PDB {pdb['metadata']['name']} but it wasn't"
                 self._recorder.event(alive[name], "Warning", "NotDeleted", message)
                 continue
             kept[name] = since
             waits.append(left_s)
         return kept, (min(waits) + 1.0 if waits else None)
 
-    async def _write(self, budget: Object, status: Object, failure: str = "") -> None:
-        before = budget.get("status") or {}
+    async def _write(self, pdb: Object, status: Object, failure: str = "") -> None:
+        before = pdb.get("status") or {}
         allowed = status.get("disruptionsAllowed", 0) > 0
         reason = "SyncFailed" if failure else "SufficientPods" if allowed else "InsufficientPods"
         value = "True" if allowed and not failure else "False"
-        generation = budget["metadata"].get("generation", 0)
+        generation = pdb["metadata"].get("generation", 0)
         condition = {"type": "DisruptionAllowed", "status": value, "reason": reason, "message": failure}
         status = {**status, "conditions": before.get("conditions") or []}
         set_condition(status, {**condition, "observedGeneration": generation}, format_time(self._clock.now_s()))
         if status != before:
-            await self._update_status(BUDGETS, budget, status)
+            await self._update_status(BUDGETS, pdb, status)
 
 
-def _selector(budget: Object) -> LabelSelector:
+def _selector(pdb: Object) -> LabelSelector:
     """In policy/v1 a missing selector matches no pod, an empty one every pod."""
-    selector = budget["spec"].get("selector")
+    selector = pdb["spec"].get("selector")
     return NOTHING if selector is None else label_selector_of(selector)

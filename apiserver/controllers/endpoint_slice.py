@@ -1,10 +1,10 @@
-"""EndpointSlices: for each Service with a selector, the addresses of its pods in slices of at most 100.
+"""The EndpointSlice controller: publishes the pod addresses of each Service with a selector, in slices of up to 100.
 
 Pods are grouped by the port numbers that they serve (a named target port may differ between pods), and each group is split in
 the order of names. A group keeps its slices when others come and go. Slices are deleted with their Service, through owner
 references.
 Hints tell proxies which clients an endpoint should serve (spec.trafficDistribution of the Service, or zone_hints.py).
-Not implemented: dual stack. Source of the rules: Kubernetes pkg/controller/endpointslice, staging endpointslice/trafficdist.
+Not implemented: dual stack. Upstream: pkg/controller/endpointslice, staging endpointslice/trafficdist.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from apiserver.controllers.backends import (
     has_selector,
     services_of,
 )
-from apiserver.controllers.controller import Context, Controller, delete_object
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object
 from apiserver.controllers.ownership import controller_reference
 from apiserver.controllers.pod_control import ignoring_termination
-from apiserver.controllers.pods import gather_s, watch_members
+from apiserver.controllers.pods import batch_period_s, watch_members
 from apiserver.controllers.rollout import template_hash
 from apiserver.controllers.zone_hints import ZONE, ZoneHints, wants_zone_hints
 from apiserver.errors import StatusError
@@ -39,13 +39,13 @@ HEADLESS = "service.kubernetes.io/headless"
 
 MAX_ENDPOINTS = 100
 ENDPOINTS_SHARE = 0.2
-"""Changes of pods are collected for this fraction of the usual delay, because traffic depends on them."""
+"""Pod changes are batched for only this fraction of the usual period, because traffic depends on them."""
 
 
 class EndpointSliceController(Controller):
     """Keys are Services."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("endpoint-slice-controller")
         self._services = context.informers.informer("services")
@@ -78,7 +78,7 @@ class EndpointSliceController(Controller):
         return self._nodes.get(backend.pod["spec"].get("nodeName") or "") is not None
 
     def _report_lost(self, service: Object, lost: list[Backend]) -> StatusError:
-        """Records an event, and returns the error with which the Service is tried again: a node may appear after its pods."""
+        """Records an Event, and returns the error that retries the Service: a node may appear after its pods."""
         whose = f"Service {service['metadata']['namespace']}/{service['metadata']['name']}"
         skipped = [
             f"skipping Pod {pod['metadata']['name']} for {whose}: Node {pod['spec'].get('nodeName') or ''} Not Found"
@@ -132,7 +132,7 @@ class EndpointSliceController(Controller):
 
 
 def _build_hints(distribution: str, endpoint: Object) -> Object:
-    """distribution: PreferSameZone, PreferClose (its old name), PreferSameNode or ""."""
+    """Builds the hints for PreferSameZone, PreferClose (its old name) or PreferSameNode; none for ""."""
     hints: Object = {}
     if distribution and endpoint["conditions"]["ready"]:
         if "zone" in endpoint:
@@ -168,7 +168,7 @@ async def replace_slices(
     """
     owned = slices.owned_by(owner["metadata"]["uid"])
     found = [each for each in owned if (each["metadata"].get("labels") or {}).get(MANAGED_BY) == manager]
-    names = {_name(owner, place): place for place in range(len(found) + len(wanted))}
+    names = {_name(owner, index): index for index in range(len(found) + len(wanted))}
     left = sorted(found, key=lambda each: names.pop(each["metadata"]["name"], len(found)))
     free = iter(names)
     kept = [_take(left, built, "addressType", "ports") for built in wanted]
@@ -183,17 +183,17 @@ async def replace_slices(
         await delete_object(client, SLICES, current)
 
 
-def _name(owner: Object, place: int) -> str:
-    """The same in each attempt, so that none creates a slice twice."""
+def _name(owner: Object, index: int) -> str:
+    """Returns a deterministic name, so that a retry never creates a slice twice."""
     metadata = owner["metadata"]
-    return f"{metadata['name']}-{template_hash({'uid': metadata['uid'], 'slice': place})[-5:]}"
+    return f"{metadata['name']}-{template_hash({'uid': metadata['uid'], 'slice': index})[-5:]}"
 
 
 def _take(slices: Objects, built: Object, *fields: str) -> Object | None:
     """Removes and returns the first slice that has the same values in these fields."""
-    for place, found in enumerate(slices):
+    for index, found in enumerate(slices):
         if all((found.get(field) or []) == built[field] for field in fields):
-            return slices.pop(place)
+            return slices.pop(index)
     return None
 
 
@@ -225,8 +225,8 @@ def watch_pods(pods: Informer, services: Informer, queue: WorkQueue[str]) -> Non
 
     def changed(pod: Object) -> None:
         for service in services_of(pod, services):
-            # A reconcile looks at all pods, so changes are collected longer if there are many.
-            queue.add_after(key_of(service), gather_s(len(pods.store)) * ENDPOINTS_SHARE)
+            # A reconcile visits all pods, so changes are batched for longer if there are many.
+            queue.add_after(key_of(service), batch_period_s(len(pods.store)) * ENDPOINTS_SHARE)
 
     watch_members(pods, services, changed)
 

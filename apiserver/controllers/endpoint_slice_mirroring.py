@@ -1,14 +1,14 @@
-"""Copies Endpoints that users write to EndpointSlices, which proxies read.
+"""The EndpointSlice mirroring controller: mirrors custom Endpoints to EndpointSlices, which proxies read.
 
 Users write Endpoints for Services without a selector, such as a database outside the cluster. There is one slice for each address
-family and each list of ports. Source of the rules: Kubernetes pkg/controller/endpointslicemirroring.
+family and each list of ports. Upstream: pkg/controller/endpointslicemirroring.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, Objects, is_deleting
 from apiserver.controllers.backends import has_selector
-from apiserver.controllers.controller import Context, ObjectController
+from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.controllers.endpoint_slice import MANAGED_BY, SERVICE_NAME, SLICES, replace_slices, watch_slices
 from apiserver.controllers.endpoints import ENDPOINTS
 from apiserver.controllers.ownership import controller_reference
@@ -17,7 +17,7 @@ from apiserver.controllers.rollout import template_hash
 MANAGER = "endpointslicemirroring-controller.k8s.io"
 SKIP = "endpointslice.kubernetes.io/skip-mirror"
 LEADER = "control-plane.alpha.kubernetes.io/leader"
-"""Annotation of Endpoints that old programs use to elect a leader. Such Endpoints are not copied."""
+"""Marks Endpoints that serve as a legacy leader election lock. These are not mirrored."""
 NOT_COPIED = ("endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration")
 MAX_ADDRESSES = 1000
 """How many addresses of a subset are copied. If there are more, an event says so."""
@@ -28,7 +28,7 @@ class EndpointSliceMirroringController(ObjectController):
 
     resource = ENDPOINTS
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")
         self._services = context.informers.informer("services")

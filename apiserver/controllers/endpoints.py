@@ -1,9 +1,9 @@
-"""Endpoints: the older, deprecated form of EndpointSlices, with one object per Service.
+"""The Endpoints controller: maintains the deprecated predecessor of EndpointSlices, with one object per Service.
 
 Pods that are being deleted are left out, and pods that have none of the Service's ports. A named port may have another number in
 each pod: each subset has the ports that exactly its pods have. If there are more than MAX_ADDRESSES, the others are left out, and
 an annotation says so.
-Source of the rules: Kubernetes pkg/controller/endpoint.
+Upstream: pkg/controller/endpoint.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from apiserver.controllers.backends import (
     find_backends,
     has_selector,
 )
-from apiserver.controllers.controller import Context, Controller, delete_object
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object
 from apiserver.controllers.endpoint_slice import HEADLESS, build_port, watch_pods
 from apiserver.controllers.pod_control import ignoring_termination
 from apiserver.controllers.pods import without_zeros
@@ -36,7 +36,7 @@ MAX_ADDRESSES = 1000
 class EndpointsController(Controller):
     """Keys are Services; their Endpoints have the same names."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._services = context.informers.informer("services")
         self._pods = context.informers.informer("pods")
@@ -61,7 +61,7 @@ class EndpointsController(Controller):
         with ignoring_termination():
             if current is None:
                 annotate(built, changed)
-                with ignoring("AlreadyExists"):  # the informer may be behind
+                with ignoring("AlreadyExists"):  # the informer may be stale
                     await self._client.create(ENDPOINTS, built)
                     return
                 current = await self._client.get(ENDPOINTS, name, namespace)

@@ -1,16 +1,16 @@
-"""Creates the claims of generic ephemeral volumes, from the template in the pod. The pod owns them, so they are deleted with it.
+"""The ephemeral volume controller: creates the PVCs of generic ephemeral volumes from the templates in a pod.
 
-Source: Kubernetes pkg/controller/volume/ephemeral.
+The pod owns the PVCs, so they are deleted with it. Upstream: pkg/controller/volume/ephemeral.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, controller_of, is_deleting, key_of
-from apiserver.controllers.controller import Context, Controller
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.ownership import controller_reference
 from apiserver.controllers.volume_protection import CLAIMS, PODS, index_by_claim, pods_with
 from apiserver.errors import already_exists
-from apiserver.objects.placement import claim_of
+from apiserver.objects.placement import pvc_name_of
 
 
 class EphemeralVolumeController(Controller):
@@ -18,7 +18,7 @@ class EphemeralVolumeController(Controller):
 
     workers = 2
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         self._claims = context.informers.informer(CLAIMS)
@@ -44,7 +44,7 @@ class EphemeralVolumeController(Controller):
                 await self._provide(pod, volume)
 
     async def _provide(self, pod: Object, volume: Object) -> None:
-        """Creates the claim, unless the pod has it. Raises StatusError while a claim of this name belongs to something else."""
+        """Creates the PVC if it is missing. Raises StatusError while a PVC of this name has another owner."""
         built = _build_claim(pod, volume)
         metadata = built["metadata"]
         found = self._claims.get(metadata["name"], metadata["namespace"])
@@ -60,7 +60,7 @@ def _build_claim(pod: Object, volume: Object) -> Object:
     metadata, template = pod["metadata"], volume["ephemeral"]["volumeClaimTemplate"]
     given = template.get("metadata") or {}
     made = {
-        "name": claim_of(volume, metadata["name"]),
+        "name": pvc_name_of(volume, metadata["name"]),
         "namespace": metadata["namespace"],
         "ownerReferences": [controller_reference(pod)],
         **{field: given[field] for field in ("labels", "annotations") if field in given},

@@ -1,4 +1,4 @@
-"""Deletes objects whose owners are gone, and carries out the propagation policy of deletions.
+"""The garbage collector: deletes objects whose owners are gone, and implements cascading deletion.
 
     Background   the owner is deleted first; then each dependent without any other existing owner
     Foreground   the owner keeps the finalizer foregroundDeletion until no dependent with blockOwnerDeletion is left
@@ -8,22 +8,22 @@ dependency_graph.py knows which objects own which. Before an owner counts as gon
 behind. Deletions name uid and resourceVersion, so that an object that has changed meanwhile is not deleted.
 
 Keys: the uid of an object whose owners or dependents have to be checked; or REDISCOVER, every 30 s and soon after a
-CustomResourceDefinition has changed, to watch new resources and forget removed ones.
-Source of the rules: Kubernetes pkg/controller/garbagecollector.
+CRD has changed, to watch new resources and forget removed ones.
+Upstream: pkg/controller/garbagecollector.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, Objects, PropagationPolicy, is_deleting, key_of
 from apiserver.controllers.controller import (
-    Context,
     Controller,
+    ControllerContext,
     delete_object,
     find_object,
     patch_metadata,
     set_finalizer,
 )
-from apiserver.controllers.dependency_graph import FOREGROUND, DependencyGraph, Place, waits_for_dependents
+from apiserver.controllers.dependency_graph import FOREGROUND, DependencyGraph, ObjectLocation, waits_for_dependents
 from apiserver.errors import StatusError
 
 ORPHAN = "orphan"
@@ -34,24 +34,24 @@ REDISCOVER_SOON_S = 0.3
 
 
 class _MisplacedOwnerError(Exception):
-    """A reference to an owner in a namespace where it cannot be. Trying again does not help."""
+    """An owner reference crosses namespaces. Retrying does not help."""
 
 
 class GarbageCollector(Controller):
     workers = 10
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
-        self._graph = DependencyGraph(self._client, context.informers, self.queue.add, self._definition_changed)
+        self._graph = DependencyGraph(self._client, context.informers, self.queue.add, self._crd_changed)
         self._recorder = context.recorder("garbage-collector-controller")
         self.queue.add_after(REDISCOVER, context.collect_after_s, is_routine=True)
 
     def begin(self) -> None:
-        """Begins to watch every resource, unless it does already. Called when something is being deleted."""
+        """Starts to watch every resource. It is idempotent, and called when an object is being deleted."""
         if not self._graph.is_watching:
             self.queue.add(REDISCOVER)
 
-    def _definition_changed(self, definition: Object) -> None:
+    def _crd_changed(self, crd: Object) -> None:
         self.queue.add_after(REDISCOVER, REDISCOVER_SOON_S)
 
     async def reconcile(self, key: str) -> None:
@@ -63,24 +63,24 @@ class GarbageCollector(Controller):
         obj = self._graph.find(key)
         if obj is None:
             return
-        place = self._graph.place_of(key)
+        location = self._graph.location_of(key)
         finalizers = obj["metadata"].get("finalizers") or ()
         if is_deleting(obj):
             if ORPHAN in finalizers:
-                await self._orphan(place, obj)
+                await self._orphan(location, obj)
             elif FOREGROUND in finalizers:
-                await self._delete_dependents_first(place, obj)
+                await self._delete_dependents_first(location, obj)
             return
-        await self._check_owners(place, obj)
+        await self._check_owners(location, obj)
 
-    async def _check_owners(self, place: Place, obj: Object) -> None:
+    async def _check_owners(self, location: ObjectLocation, obj: Object) -> None:
         """Deletes the object if all its owners are gone or wait for it; otherwise removes the references to those owners."""
         solid, waiting, dangling = [], [], []
         for reference in obj["metadata"].get("ownerReferences") or ():
             try:
-                owner = await self._owner(reference, place, obj)
+                owner = await self._owner(reference, location, obj)
             except _MisplacedOwnerError:
-                self._report_misplaced(place, obj, reference)
+                self._report_misplaced(location, obj, reference)
                 return
             if owner is None:
                 dangling.append(reference)
@@ -90,28 +90,28 @@ class GarbageCollector(Controller):
                 solid.append(reference)
         if solid:
             if dangling or waiting:
-                await self._keep_references(place, obj, solid)
+                await self._keep_references(location, obj, solid)
             return
         dependents = self._graph.dependents(_uid(obj)) if waiting else []
         if dependents:
             if any(waits_for_dependents(dependent) for _, dependent in dependents):
-                await self._unblock(place, obj)  # a cycle: each would wait for the other
-            await self._delete(place, obj, "Foreground")
+                await self._unblock(location, obj)  # a cycle: each would wait for the other
+            await self._delete(location, obj, "Foreground")
         elif waiting or dangling:
             finalizers = obj["metadata"].get("finalizers") or ()
             policy: PropagationPolicy = (
                 "Orphan" if ORPHAN in finalizers else "Foreground" if FOREGROUND in finalizers else "Background"
             )
-            await self._delete(place, obj, policy)
+            await self._delete(location, obj, policy)
 
-    async def _unblock(self, place: Place, obj: Object) -> None:
+    async def _unblock(self, location: ObjectLocation, obj: Object) -> None:
         references = [
             {**r, "blockOwnerDeletion": False} if r.get("blockOwnerDeletion") else r
             for r in obj["metadata"]["ownerReferences"]
         ]
-        await self._keep_references(place, obj, references)
+        await self._keep_references(location, obj, references)
 
-    async def _owner(self, reference: Object, place: Place, obj: Object) -> Object | None:
+    async def _owner(self, reference: Object, location: ObjectLocation, obj: Object) -> Object | None:
         """The owner from an informer, else from the server; None if it does not exist.
 
         Raises _MisplacedOwnerError if a cluster-scoped object names an owner in a namespace.
@@ -129,24 +129,28 @@ class GarbageCollector(Controller):
             if (not where or where == namespace) and self._graph.is_named(cached, reference):
                 return cached
             if where and where != namespace:
-                self._report_misplaced(place, obj, reference)
+                self._report_misplaced(location, obj, reference)
         if resource.namespaced and not namespace:
             raise _MisplacedOwnerError
         where = namespace if resource.namespaced else None
         owner = await find_object(self._client, resource.name, reference["name"], where)
         return owner if owner is not None and owner["metadata"]["uid"] == reference["uid"] else None
 
-    def _report_misplaced(self, place: Place, obj: Object, reference: Object) -> None:
+    def _report_misplaced(self, location: ObjectLocation, obj: Object, reference: Object) -> None:
         """Records an event: the owner does not exist in the object's namespace."""
         namespace = obj["metadata"].get("namespace") or ""
         who = f"{reference['apiVersion']}/{reference['kind']}, namespace: {namespace}, name: {reference['name']}"
         message = f'ownerRef [{who}, uid: {reference["uid"]}] does not exist in namespace "{namespace}"'
-        about = {"apiVersion": place.resource.api_version, "kind": place.resource.kind, "metadata": obj["metadata"]}
+        about = {
+            "apiVersion": location.resource.api_version,
+            "kind": location.resource.kind,
+            "metadata": obj["metadata"],
+        }
         self._recorder.event(about, "Warning", "OwnerRefInvalidNamespace", message)
 
     # ------------------------------------------------------------------------------------------------ the policies
 
-    async def _delete_dependents_first(self, place: Place, obj: Object) -> None:
+    async def _delete_dependents_first(self, location: ObjectLocation, obj: Object) -> None:
         """Foreground deletion: queues the dependents, and removes the finalizer when none of them blocks."""
         dependents = [dependent for _, dependent in self._graph.dependents(_uid(obj))]
         blocking = [dependent for dependent in dependents if self._blocks(dependent, _uid(obj))]
@@ -154,13 +158,13 @@ class GarbageCollector(Controller):
             if not is_deleting(dependent):
                 self.queue.add(_uid(dependent))
         if not blocking:
-            await set_finalizer(self._client, place.resource.name, obj, FOREGROUND, present=False)
+            await set_finalizer(self._client, location.resource.name, obj, FOREGROUND, present=False)
 
-    async def _orphan(self, place: Place, obj: Object) -> None:
+    async def _orphan(self, location: ObjectLocation, obj: Object) -> None:
         for resource, dependent in self._graph.dependents(_uid(obj)):
             kept = [r for r in dependent["metadata"]["ownerReferences"] if r["uid"] != _uid(obj)]
-            await self._keep_references(Place(resource, key_of(dependent)), dependent, kept)
-        await set_finalizer(self._client, place.resource.name, obj, ORPHAN, present=False)
+            await self._keep_references(ObjectLocation(resource, key_of(dependent)), dependent, kept)
+        await set_finalizer(self._client, location.resource.name, obj, ORPHAN, present=False)
 
     def _blocks(self, dependent: Object, uid: str) -> bool:
         references = dependent["metadata"].get("ownerReferences") or ()
@@ -168,12 +172,14 @@ class GarbageCollector(Controller):
 
     # ------------------------------------------------------------------------------------------------ writes
 
-    async def _delete(self, place: Place, obj: Object, policy: PropagationPolicy) -> None:
+    async def _delete(self, location: ObjectLocation, obj: Object, policy: PropagationPolicy) -> None:
         version = obj["metadata"]["resourceVersion"]
-        await delete_object(self._client, place.resource.name, obj, resource_version=version, propagation_policy=policy)
+        await delete_object(
+            self._client, location.resource.name, obj, resource_version=version, propagation_policy=policy
+        )
 
-    async def _keep_references(self, place: Place, obj: Object, references: Objects) -> None:
-        await patch_metadata(self._client, place.resource.name, obj, {"ownerReferences": references})
+    async def _keep_references(self, location: ObjectLocation, obj: Object, references: Objects) -> None:
+        await patch_metadata(self._client, location.resource.name, obj, {"ownerReferences": references})
 
 
 def _uid(obj: Object) -> str:

@@ -1,13 +1,13 @@
-"""Jobs: runs pods until enough have succeeded or too many have failed.
+"""The Job controller: runs pods until enough have succeeded or too many have failed.
 
 One reconcile: adopt and release pods; count finished pods; decide whether the Job has failed or succeeded; otherwise create or
 delete pods; write the counts with the uids of finished pods; remove the finalizer from those pods; remove the uids.
 
 Every pod has the finalizer batch.kubernetes.io/job-tracking, so that it cannot disappear before it is counted.
 status.uncountedTerminatedPods names pods that are counted and still have the finalizer: whichever write fails, each pod is
-counted once. A Job ends in two steps: FailureTarget or SuccessCriteriaMet stops the pods, and when the last one is gone, Failed
+counted once. A Job finishes in two steps: FailureTarget or SuccessCriteriaMet stops the pods, and once all are gone, Failed
 or Complete becomes true. See also job_plan.py, job_policies.py and job_status.py.
-Source of the rules: Kubernetes pkg/controller/job.
+Upstream: pkg/controller/job.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ import copy
 from collections.abc import Callable
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
-from apiserver.controllers.controller import Context
-from apiserver.controllers.job_backoff import NO_BACKOFF, Backoff
+from apiserver.controllers.controller import ControllerContext
+from apiserver.controllers.job_backoff import NO_BACKOFF, JobBackoff
 from apiserver.controllers.job_indexes import format_indexes
-from apiserver.controllers.job_plan import TRACKING, JobState, Plan, build_pod, count_pods, is_suspended, plan
+from apiserver.controllers.job_plan import TRACKING, JobPlan, JobState, build_pod, count_pods, is_suspended, plan
 from apiserver.controllers.job_status import (
     decide,
     enact,
@@ -32,14 +32,14 @@ from apiserver.controllers.job_status import (
 from apiserver.controllers.ownership import claim, owner_of
 from apiserver.controllers.pod_control import BURST, PODS, is_namespace_terminating
 from apiserver.controllers.pod_owner import PodOwnerController
-from apiserver.controllers.pods import gather_s, restarts, without_zeros
+from apiserver.controllers.pods import batch_period_s, restarts, without_zeros
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import format_time
 
 JOBS = "batch/v1/jobs"
 MANAGER = "kubernetes.io/job-controller"
 RECHECK_S = 1.0
-"""After this time, a Job looks again at pods that it could not stop because they had changed."""
+"""The delay before a Job rechecks pods that it could not delete because they had changed."""
 _POINTERS = ("ready", "terminating", "uncountedTerminatedPods", "failedIndexes")
 """Status fields that are written even if empty, because they are pointers in Kubernetes' Go type."""
 
@@ -49,13 +49,13 @@ class JobController(PodOwnerController):
     kind = "Job"
     component = "job-controller"
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
         self._released: set[str] = set()  # uids of pods without finalizer whose informer still shows it
-        self._backoffs: dict[str, Backoff] = {}  # by the uids of Jobs
+        self._backoffs: dict[str, JobBackoff] = {}  # by the uids of Jobs
 
     def _delay_s(self, owner: Object) -> float:
-        return 10 * gather_s(owner["spec"].get("parallelism") or 0)
+        return 10 * batch_period_s(owner["spec"].get("parallelism") or 0)
 
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
         """A Job whose selector the server has not set selects the pods that it controls."""
@@ -127,7 +127,7 @@ class JobController(PodOwnerController):
         decide(job, state, now_s)
         target, met = find_true(job, "FailureTarget"), find_true(job, "SuccessCriteriaMet")
         failure: StatusError | None = None
-        chosen, active = Plan(), len(state.active)
+        chosen, active = JobPlan(), len(state.active)
         try:
             if target or met:
                 active = 0
@@ -136,7 +136,7 @@ class JobController(PodOwnerController):
                 state.end(job, counts=target is not None)
             elif self._expectations.satisfied(key) and not is_deleting(job):
                 chosen = plan(job, state, now_s)
-                active += await self._carry_out(key, job, chosen, state)
+                active += await self._apply_plan(key, job, chosen, state)
         except StatusError as error:
             failure = error
         if not (target or met):
@@ -149,19 +149,19 @@ class JobController(PodOwnerController):
         deadline_s = seconds_until_deadline(job, now_s)
         self.reconcile_after(key, deadline_s, chosen.wait_s, self._expiry_s(key))
 
-    async def _carry_out(self, key: str, job: Object, chosen: Plan, state: JobState) -> int:
+    async def _apply_plan(self, key: str, job: Object, chosen: JobPlan, state: JobState) -> int:
         """Returns by how much the number of active pods changed."""
         if chosen.delete:
             # The finalizer goes first, so that pods that the Job itself stops are not counted as failed. A pod that has changed
             # meanwhile may have finished and must be counted: it is left alone until the next reconcile.
             pods = chosen.delete[:BURST]
             freed = await asyncio.gather(*(self._untrack(pod, unchanged=True) for pod in pods))
-            doomed = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
-            await self._control.change(key, job, delete=doomed)
-            state.note_stopped(doomed)
-            if len(doomed) < len(pods):
+            to_delete = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
+            await self._control.change(key, job, delete=to_delete)
+            state.note_stopped(to_delete)
+            if len(to_delete) < len(pods):
                 self.queue.add_after(key, RECHECK_S)
-            return -len(doomed)
+            return -len(to_delete)
         starts = chosen.create[:BURST]
         if starts:
             await self._control.change(key, job, create=[build_pod(job, start) for start in starts])
@@ -180,7 +180,7 @@ class JobController(PodOwnerController):
             status["failedIndexes"] = format_indexes(state.failed_indexes)
         uncounted = {"succeeded": state.uncounted_succeeded, "failed": state.uncounted_failed}
         status["uncountedTerminatedPods"] = {name: uids for name, uids in uncounted.items() if uids}
-        ends = active == 0 and not state.active and not state.terminating
+        is_done = active == 0 and not state.active and not state.terminating
         if state.finished:
             job = await self._write(job, before)
             self._backoffs[job["metadata"]["uid"]] = state.backoff
@@ -190,7 +190,7 @@ class JobController(PodOwnerController):
             for name in ("succeeded", "failed"):
                 status[name] = (status.get(name) or 0) + len(uncounted[name])
             status["uncountedTerminatedPods"] = {}
-        event = enact(job, now_s) if ends else None
+        event = enact(job, now_s) if is_done else None
         await self._write(job, before)
         if event is not None:
             self._recorder.event(job, *event)

@@ -1,6 +1,6 @@
-"""Completion indexes of Indexed Jobs: sets of numbers such as "1,3-5,7", and the index of a pod. Pure functions.
+"""Parses and formats the completion indexes of Indexed Jobs, such as "1,3-5,7".
 
-Source of the rules: Kubernetes pkg/controller/job/indexed_job_utils.go.
+Upstream: pkg/controller/job/indexed_job_utils.go.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ def index_of(pod: Object) -> int | None:
 
 
 def parse_indexes(text: str, completions: int) -> set[int]:
-    """The numbers in a text such as "1,3-5" that are below `completions`; invalid parts are ignored."""
+    """Returns the indexes in a string such as "1,3-5" that are below `completions`. Invalid intervals are ignored."""
     found: set[int] = set()
-    for part in text.split(","):
-        first, dash, last = part.partition("-")
+    for interval in text.split(","):
+        first, dash, last = interval.partition("-")
         start, end = _number(first), _number(last if dash else first)
         if start is not None and end is not None:
             found.update(range(start, min(end + 1, completions, MAX_INDEXES)))
@@ -33,11 +33,11 @@ def parse_indexes(text: str, completions: int) -> set[int]:
 
 def format_indexes(indexes: Iterable[int]) -> str:
     """Three or more consecutive numbers become a range, as in Kubernetes: "1,2,4-6"."""
-    parts: list[str] = []
+    intervals: list[str] = []
     run: list[int] = []
 
     def close() -> None:
-        parts.extend([f"{run[0]}-{run[-1]}"] if len(run) > 2 else map(str, run))
+        intervals.extend([f"{run[0]}-{run[-1]}"] if len(run) > 2 else map(str, run))
         run.clear()
 
     for index in sorted(indexes):
@@ -45,7 +45,7 @@ def format_indexes(indexes: Iterable[int]) -> str:
             close()
         run.append(index)
     close()
-    return ",".join(parts)
+    return ",".join(intervals)
 
 
 def failure_count(pod: Object, annotation: str = FAILURE_COUNT) -> int:

@@ -2,8 +2,8 @@
 
 `count_pods` counts each finished pod once: it is new (with the tracking finalizer, not named in the status), uncounted (named in
 status.uncountedTerminatedPods) or counted. `plan` decides how many pods should run now: at most parallelism, no more than
-completions still need, none while suspended, and after failures only when the back-off is over.
-Source of the rules: Kubernetes pkg/controller/job (job_controller.go manageJob, indexed_job_utils.go).
+completions still need, none while suspended, and after failures only when the backoff is over.
+Upstream: pkg/controller/job (job_controller.go manageJob, indexed_job_utils.go).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from apiserver.client import Object, Objects, is_deleting, is_finished, is_ready
-from apiserver.controllers.job_backoff import NO_BACKOFF, Backoff, ended_s
+from apiserver.controllers.job_backoff import NO_BACKOFF, JobBackoff, finished_s
 from apiserver.controllers.job_indexes import (
     COMPLETION_INDEX,
     FAILURE_COUNT,
@@ -23,7 +23,7 @@ from apiserver.controllers.job_indexes import (
     index_of,
     parse_indexes,
 )
-from apiserver.controllers.job_policies import COUNT, FAIL_INDEX, FAIL_JOB, IGNORE, judge_failure
+from apiserver.controllers.job_policies import COUNT, FAIL_INDEX, FAIL_JOB, IGNORE, match_failure_policy
 from apiserver.controllers.pod_control import BURST, pod_from_template
 from apiserver.controllers.pods import is_active, is_terminating, rank_for_deletion
 
@@ -72,12 +72,12 @@ class JobState:
     succeeded_indexes: set[int] | None = None
     # None unless the Job has backoffLimitPerIndex.
     failed_indexes: set[int] | None = None
-    # Tracked pods that have ended, without those in last_failed.
+    # Tracked pods that have finished, except those in last_failed.
     finished: Objects = field(default_factory=list)
     # With backoffLimitPerIndex: the last failed pod of each index that has no other pod yet. Its annotations count the failures
     # of the index, so it keeps its finalizer until the next pod continues the count.
     last_failed: dict[int, Object] = field(default_factory=dict)
-    backoff: Backoff = NO_BACKOFF
+    backoff: JobBackoff = NO_BACKOFF
     fail_message: str = ""
 
     @property
@@ -89,23 +89,27 @@ class JobState:
         return self.counted_failed + len(self.uncounted_failed) + len(self.last_failed)
 
     def note_stopped(self, pods: Objects) -> None:
-        """Counts active pods that are deleted now, as if they were shown so: no more pods may be ready than active."""
+        """Counts active pods that were just deleted as terminating, so that ready never exceeds active."""
         self.ready -= sum(map(is_ready, pods))
         self.terminating += len(pods)
 
     def end(self, job: Object, *, counts: bool) -> None:
-        """Marks all tracked pods as finished, because the Job has ended. counts: pods that still ran count as failed."""
+        """Marks all tracked pods as finished, because the Job is. With `counts`, pods that still run count as failed."""
         known = {pod["metadata"]["uid"] for pod in self.finished}
         for pod in self.tracked:
             if pod["metadata"]["uid"] not in known:
                 self.finished.append(pod)
-                if (counts or is_finished(pod)) and judge_failure(job, pod).action != IGNORE:
+                if (counts or is_finished(pod)) and match_failure_policy(job, pod).action != IGNORE:
                     self.uncounted_failed.append(pod["metadata"]["uid"])
         self.last_failed = {}
 
 
-def count_pods(job: Object, pods: Objects, released: Collection[str], backoff: Backoff = NO_BACKOFF) -> JobState:
-    """released: uids of pods whose finalizer was removed, even if `pods` still shows it. backoff: that of the counted pods."""
+def count_pods(job: Object, pods: Objects, released: Collection[str], backoff: JobBackoff = NO_BACKOFF) -> JobState:
+    """Counts a Job's pods.
+
+    `released` has the UIDs of pods whose finalizer was removed, even if `pods` still shows it. `backoff` is that of the
+    pods counted so far.
+    """
     tracked = [
         pod
         for pod in pods
@@ -117,7 +121,7 @@ def count_pods(job: Object, pods: Objects, released: Collection[str], backoff: B
     return state
 
 
-def _count(job: Object, state: JobState, backoff: Backoff) -> None:
+def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
     status = job.get("status") or {}
     held = {pod["metadata"]["uid"] for pod in state.tracked}
     uncounted = status.get("uncountedTerminatedPods") or {}
@@ -135,7 +139,7 @@ def _count(job: Object, state: JobState, backoff: Backoff) -> None:
         uid, index = pod["metadata"]["uid"], index_of(pod)
         valid = index is not None and index < completions
         if uid not in known and (valid or not indexed) and (is_finished(pod) or has_failed(job, pod)):
-            ends_s[has_failed(job, pod)].append(ended_s(pod))
+            ends_s[has_failed(job, pod)].append(finished_s(pod))
         if (pod.get("status") or {}).get("phase") == "Succeeded" and uid not in state.uncounted_failed:
             state.finished.append(pod)
             if indexed and valid:
@@ -144,10 +148,10 @@ def _count(job: Object, state: JobState, backoff: Backoff) -> None:
                 state.uncounted_succeeded.append(uid)
         elif has_failed(job, pod):
             state.finished.append(pod)
-            ruling = judge_failure(job, pod)
-            if ruling.action == FAIL_JOB and not state.fail_message:
-                state.fail_message = ruling.message
-            if uid not in known and ruling.action != IGNORE and (valid or not indexed):
+            match = match_failure_policy(job, pod)
+            if match.action == FAIL_JOB and not state.fail_message:
+                state.fail_message = match.message
+            if uid not in known and match.action != IGNORE and (valid or not indexed):
                 state.uncounted_failed.append(uid)
     state.backoff = backoff.after(ends_s[False], ends_s[True])
     if not indexed:
@@ -162,7 +166,7 @@ def _count(job: Object, state: JobState, backoff: Backoff) -> None:
         index = index_of(pod)
         if index is None or index >= completions or index in done or not has_failed(job, pod):
             continue
-        action = judge_failure(job, pod).action
+        action = match_failure_policy(job, pod).action
         if action == FAIL_INDEX or (action in (COUNT, FAIL_JOB) and failure_count(pod) >= limit):
             state.failed_indexes.add(index)
     if not is_deleting(job):
@@ -173,7 +177,7 @@ def _count(job: Object, state: JobState, backoff: Backoff) -> None:
 
 
 def _keep_last_failed(state: JobState, new: Objects, settled: Collection[int | None], completions: int) -> None:
-    """new: pods that are not counted yet. settled: indexes that have a pod or need none."""
+    """Keeps the last failed pod of each index among the uncounted `new`. `settled` indexes have a pod or need none."""
     for pod in new:
         index = index_of(pod)
         if index is None or index >= completions or index in settled:
@@ -194,7 +198,7 @@ def _all_failures(pod: Object) -> int:
 # ------------------------------------------------------------------------------------------------ planning
 
 
-class Start(NamedTuple):
+class PlannedPod(NamedTuple):
     """A pod to create: its completion index, how often this index has failed, and how many further failures were ignored."""
 
     number: int | None = None
@@ -202,40 +206,41 @@ class Start(NamedTuple):
     ignored: int = 0
 
 
-class Plan(NamedTuple):
-    """wait_s: seconds until a back-off ends and the Job has to be reconciled again."""
+class JobPlan(NamedTuple):
+    """The pods to create and delete, and the seconds until a backoff expires and the Job must be requeued."""
 
-    create: Sequence[Start] = ()
+    create: Sequence[PlannedPod] = ()
     delete: Sequence[Object] = ()
     wait_s: float | None = None
 
 
-def plan(job: Object, state: JobState, now_s: float) -> Plan:
+def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
     spec = job["spec"]
     active = state.active
     if is_suspended(job):
-        return Plan(delete=active)
+        return JobPlan(delete=active)
     parallelism, completions = int(spec.get("parallelism", 1)), spec.get("completions")
     if completions is None:
-        wanted = len(active) if state.succeeded else parallelism  # after the first success, the others run to their end
+        # after the first success, the others run to completion
+        wanted = len(active) if state.succeeded else parallelism
     else:
         left = int(completions) - state.succeeded - len(state.failed_indexes or ())
         wanted = max(min(left, parallelism), 0)
     surplus = _surplus(job, state, max(len(active) - wanted, 0))
     if surplus:
-        return Plan(delete=surplus)
+        return JobPlan(delete=surplus)
     stopping = state.terminating if replaces_only_failed(job) else 0
     missing = wanted - len(active) - stopping
     if missing <= 0:
-        return Plan()
+        return JobPlan()
     if not is_indexed(job):
         wait_s = state.backoff.wait_s(now_s)
-        return Plan(wait_s=wait_s) if wait_s > 0 else Plan([Start()] * min(missing, BURST))
+        return JobPlan(wait_s=wait_s) if wait_s > 0 else JobPlan([PlannedPod()] * min(missing, BURST))
     return _plan_indexes(job, state, missing, now_s)
 
 
-def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> Plan:
-    """Starts the lowest free indexes. With backoffLimitPerIndex, each index has its own back-off."""
+def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> JobPlan:
+    """Starts the lowest free indexes. With backoffLimitPerIndex, each index has its own backoff."""
     spec = job["spec"]
     per_index = spec.get("backoffLimitPerIndex") is not None
     busy = {index_of(pod) for pod in state.active}
@@ -246,55 +251,57 @@ def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> P
     if not per_index:
         wait_s = state.backoff.wait_s(now_s)
         if wait_s > 0:
-            return Plan(wait_s=wait_s)
-        return Plan([Start(index) for index in islice(free, min(missing, BURST))])
-    starts: list[Start] = []
+            return JobPlan(wait_s=wait_s)
+        return JobPlan([PlannedPod(index) for index in islice(free, min(missing, BURST))])
+    starts: list[PlannedPod] = []
     waits: list[float] = []
     for index in free:
         if len(starts) + len(waits) >= missing or len(starts) == BURST:
             break
         last = state.last_failed.get(index)
-        wait_s = 0.0 if last is None else Backoff(_all_failures(last) + 1, ended_s(last)).wait_s(now_s)
+        wait_s = 0.0 if last is None else JobBackoff(_all_failures(last) + 1, finished_s(last)).wait_s(now_s)
         if wait_s > 0:
             waits.append(wait_s)
         else:
             starts.append(_restart(job, index, last))
-    return Plan(starts, wait_s=min(waits) if waits else None)
+    return JobPlan(starts, wait_s=min(waits) if waits else None)
 
 
-def _restart(job: Object, index: int, last: Object | None) -> Start:
-    """last: the failed pod that this one replaces."""
+def _restart(job: Object, index: int, last: Object | None) -> PlannedPod:
+    """Plans the pod that replaces the failed pod `last`."""
     if last is None:
-        return Start(index, 0)
+        return PlannedPod(index, 0)
     counts, ignored = failure_count(last), failure_count(last, IGNORED_FAILURE_COUNT)
-    if judge_failure(job, last).action == IGNORE:
-        return Start(index, counts, ignored + 1)
-    return Start(index, counts + 1, ignored)
+    if match_failure_policy(job, last).action == IGNORE:
+        return PlannedPod(index, counts, ignored + 1)
+    return PlannedPod(index, counts + 1, ignored)
 
 
 def _surplus(job: Object, state: JobState, least: int) -> Objects:
-    """The pods to delete. For Indexed Jobs, first those without a valid index, and duplicates of an index; then the others as for
-    all Jobs. Of equal ones the lowest index is first.
+    """Returns the pods to delete.
+
+    For Indexed Jobs, those with an invalid or duplicate index come first, then the others as for any Job. Ties go to
+    the lowest index.
     """
     if not is_indexed(job):
         return rank_for_deletion(state.active, of_job=True)[:least]
     completions = int(job["spec"]["completions"])
     dead = (state.succeeded_indexes or set()) | (state.failed_indexes or set())
-    doomed: Objects = []
+    to_delete: Objects = []
     kept: Objects = []
     seen: set[int] = set()
     for pod in reversed(rank_for_deletion(state.active, of_job=True)):
         index = index_of(pod)
         if index is None or index >= completions or index in seen or index in dead:
-            doomed.append(pod)
+            to_delete.append(pod)
         else:
             seen.add(index)
             kept.append(pod)
     kept.sort(key=lambda pod: index_of(pod) or 0)
-    return doomed + rank_for_deletion(kept, of_job=True)[: max(least - len(doomed), 0)]
+    return to_delete + rank_for_deletion(kept, of_job=True)[: max(least - len(to_delete), 0)]
 
 
-def build_pod(job: Object, start: Start) -> Object:
+def build_pod(job: Object, start: PlannedPod) -> Object:
     name = job["metadata"]["name"]
     prefix = f"{name}-" if start.number is None else f"{name}-{start.number}-"
     pod = pod_from_template(job["spec"]["template"], job, prefix)

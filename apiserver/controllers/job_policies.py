@@ -1,6 +1,6 @@
-"""Applies the policies of a Job: the effect of failed pods (podFailurePolicy), and early success (successPolicy). Pure functions.
+"""Evaluates a Job's podFailurePolicy and successPolicy. Pure functions.
 
-Source of the rules: Kubernetes pkg/controller/job/pod_failure_policy.go and success_policy.go.
+Upstream: pkg/controller/job/pod_failure_policy.go and success_policy.go.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ IGNORE = "Ignore"
 COUNT = "Count"
 
 
-class Ruling(NamedTuple):
+class FailurePolicyMatch(NamedTuple):
     """The effect of a failed pod on its Job. action: FAIL_JOB, FAIL_INDEX, IGNORE or COUNT."""
 
     action: str
     message: str = ""
 
 
-def judge_failure(job: Object, pod: Object) -> Ruling:
+def match_failure_policy(job: Object, pod: Object) -> FailurePolicyMatch:
     """Applies the first matching rule; a failure that no rule matches counts."""
     policy = job["spec"].get("podFailurePolicy")
     if not policy or (pod.get("status") or {}).get("phase") != "Failed":
-        return Ruling(COUNT)
-    for place, rule in enumerate(policy.get("rules") or ()):
+        return FailurePolicyMatch(COUNT)
+    for index, rule in enumerate(policy.get("rules") or ()):
         match = _match(rule, pod)
         if match:
-            return Ruling(rule["action"], f"{match} matching {rule['action']} rule at index {place}")
-    return Ruling(COUNT)
+            return FailurePolicyMatch(rule["action"], f"{match} matching {rule['action']} rule at index {index}")
+    return FailurePolicyMatch(COUNT)
 
 
 def _match(rule: Object, pod: Object) -> str:
@@ -62,10 +62,10 @@ def match_success(job: Object, succeeded: Iterable[int]) -> str:
         return ""
     done = set(succeeded)
     completions = int(job["spec"].get("completions") or 0)
-    for place, rule in enumerate(policy.get("rules") or ()):
+    for index, rule in enumerate(policy.get("rules") or ()):
         wanted = parse_indexes(rule["succeededIndexes"], completions) if rule.get("succeededIndexes") else None
         counted = done if wanted is None else done & wanted
         count = rule.get("succeededCount")
         if (count is not None and len(counted) >= count) or (count is None and wanted is not None and wanted <= done):
-            return f"Matched rules at index {place}"
+            return f"Matched rules at index {index}"
     return ""

@@ -4,7 +4,7 @@
     enough succeeded      ─► SuccessCriteriaMet ─► (all pods are gone) ─► Complete, completionTime
     spec.suspend true     ─► Suspended=True, no startTime; false again ─► Suspended=False, new startTime
 
-These functions change the Job that they get. Source of the rules: Kubernetes pkg/controller/job/job_controller.go.
+These functions modify the Job in place. Upstream: pkg/controller/job/job_controller.go.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ def is_finished(job: Object) -> bool:
 
 
 def _set(job: Object, type: str, value: str, reason: str, message: str, now_s: float) -> bool:
-    """Returns whether the condition says something new."""
+    """Sets a condition, and returns whether it changed."""
     condition = {"type": type, "status": value, "reason": reason, "message": message}
     return set_condition(job.setdefault("status", {}), condition, format_time(now_s), "lastProbeTime")
 
 
 def decide(job: Object, state: JobState, now_s: float) -> None:
-    """Sets FailureTarget or SuccessCriteriaMet when the end of the Job is decided."""
+    """Sets FailureTarget or SuccessCriteriaMet once the Job's outcome is certain."""
     if find_true(job, "FailureTarget") or find_true(job, "SuccessCriteriaMet"):
         return
     failure = _find_failure(job, state, now_s)

@@ -1,12 +1,12 @@
-"""Provisions persistent volumes: directories on this machine for its nodes; for simulated nodes only the PersistentVolume objects.
+"""A dynamic provisioner of PersistentVolumes: host directories for real nodes, only objects for simulated nodes.
 
-    claim ──► the binder asks PROVISIONER for a volume ──► directory and PersistentVolume, which the binder binds
-    claim requests more ──► the volume grows
-    claim deleted ──► volume Released ──► reclaim policy Delete: the directory is removed; Retain: it stays
+    PVC ──► the binder requests a volume from PROVISIONER ──► a directory and a PV, which the binder binds
+    PVC requests more ──► the PV is expanded
+    PVC deleted ──► PV Released ──► reclaim policy Delete: the directory is removed; Retain: it stays
 
-These nodes run on this machine, so that a volume can be mounted on any of them. A machine that has joined gets a directory of its
-own, which stays there when the volume is deleted. The requested size is not enforced. The controller
-also creates the default StorageClass. Like the provisioners of other clusters, it is not part of kube-controller-manager.
+Local nodes share one host, so a volume can be mounted on any of them. A joined machine gets its own directory, which
+stays there when the volume is deleted. The requested size is not enforced. The controller also creates the default
+StorageClass. Like the provisioners of other clusters, it is not in kube-controller-manager.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from apiserver.client import Object, is_deleting, split_key
-from apiserver.controllers.controller import Context, Controller, delete_object
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object
 from apiserver.controllers.volume_binder import CLASSES, IS_DEFAULT, PROVISIONED_BY, STORAGE_PROVISIONERS
 from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
 from apiserver.objects.meta import parse_quantity
-from apiserver.objects.placement import SELECTED_NODE, is_kept_for, is_machine
+from apiserver.objects.placement import SELECTED_NODE, is_external_node, is_prebound_to
 from kvcluster.process.private_dir import remove_dir
 
 CLASS_NAME = "standard"
@@ -38,17 +38,20 @@ async def _remove_dir(path: str) -> None:
 
 
 class LocalVolumeController(Controller):
-    """Keys are PersistentVolumeClaims (NAMESPACE/NAME) and PersistentVolumes (NAME).
+    """Provisions volumes for the default StorageClass. Keys are PVCs (NAMESPACE/NAME) and PVs (NAME).
 
-    directory: contains the directories of the volumes; None: the nodes are simulated, and no directories are created.
-    remove_dir: removes one of them with all that pods have written to it.
+    Args:
+        context: The client, informers and clock.
+        directory: The parent of the volumes' directories. With None, the nodes are simulated and no directories are
+            created.
+        remove_dir: Removes a volume's directory with everything that pods have written to it.
     """
 
     workers = 4
 
     def __init__(
         self,
-        context: Context,
+        context: ControllerContext,
         directory: Path | None = None,
         remove_dir: Callable[[str], Awaitable[object]] = _remove_dir,
     ) -> None:
@@ -99,7 +102,7 @@ class LocalVolumeController(Controller):
             return
         volume = _build_volume(claim, storage_class, self._directory or _NOWHERE)
         node = self._nodes.get((claim["metadata"].get("annotations") or {}).get(SELECTED_NODE) or "")
-        if node is not None and is_machine(node):
+        if node is not None and is_external_node(node):
             _place_on(volume, node)
         elif self._directory is not None:
             try:
@@ -115,10 +118,10 @@ class LocalVolumeController(Controller):
             self._recorder.event(claim, "Normal", "ProvisioningSucceeded", text)
 
     async def _expand(self, claim: Object) -> None:
-        """Gives a volume the size that its claim requests. The binder then updates the claim's status."""
+        """Expands a PV to the size that its PVC requests. The binder then updates the PVC's status."""
         spec = claim["spec"]
         volume, wanted = self._volumes.get(spec["volumeName"]), spec["resources"]["requests"]["storage"]
-        if volume is None or not is_kept_for(volume, claim):
+        if volume is None or not is_prebound_to(volume, claim):
             return
         if parse_quantity(volume["spec"]["capacity"]["storage"]) >= parse_quantity(wanted):
             return

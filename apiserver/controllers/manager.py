@@ -1,12 +1,12 @@
-"""Runs controllers: builds the chosen ones, starts their informers, and gives each its workers.
+"""The controller manager: builds the enabled controllers, and runs their informers and workers.
 
     informers ──handlers──► queue ──worker──► reconcile(key) ──returned──► done
                               ▲                    │ raised
-                              └──── back-off ──────┘
+                              └───── backoff ──────┘
 
-Workers start when every informer has its first list; otherwise objects that are not listed yet would count as missing. A
-reconcile that raises is repeated with back-off, without end. Conflict and NotFound are common (the informer was behind) and are
-logged at debug level only.
+Workers start once every informer has synced; otherwise objects that are not listed yet would count as missing. A
+reconcile that raises is retried with backoff, indefinitely. Conflict and NotFound are common (the informer was behind) and are
+logged at debug level only. Upstream: cmd/kube-controller-manager.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from apiserver.client import (
     ServerUnreachableError,
     TimerClock,
 )
-from apiserver.controllers.attachments import AttachmentController
+from apiserver.controllers.attachments import AttachDetachController
 from apiserver.controllers.autoscaling import HorizontalPodAutoscalerController
 from apiserver.controllers.bootstrap_tokens import BootstrapSigner, TokenCleaner
 from apiserver.controllers.certificates import CertificateApprover, CertificateCleaner, CertificateSigner
 from apiserver.controllers.cluster_role_aggregation import ClusterRoleAggregationController
-from apiserver.controllers.controller import Context, Controller
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.cron_job import CronJobController
 from apiserver.controllers.daemon_set import DaemonSetController
 from apiserver.controllers.deployment import DeploymentController
@@ -45,7 +45,7 @@ from apiserver.controllers.job import JobController
 from apiserver.controllers.local_volumes import LocalVolumeController
 from apiserver.controllers.namespace import NamespaceController
 from apiserver.controllers.namespace_defaults import RootCaController, ServiceAccountController
-from apiserver.controllers.node_ipam import NodeNetworks
+from apiserver.controllers.node_ipam import NodeIpamController
 from apiserver.controllers.node_lifecycle import NodeLifecycleController
 from apiserver.controllers.pod_garbage_collector import PodGarbageCollector
 from apiserver.controllers.policy_types import PolicyTypesController
@@ -57,13 +57,13 @@ from apiserver.controllers.taint_eviction import TaintEvictionController
 from apiserver.controllers.token_secrets import TokenSecretController
 from apiserver.controllers.ttl_after_finished import TtlAfterFinishedController
 from apiserver.controllers.volume_binder import VolumeBinder
-from apiserver.controllers.volume_protection import ClaimProtectionController, VolumeProtectionController
+from apiserver.controllers.volume_protection import PvcProtectionController, PvProtectionController
 from apiserver.errors import StatusError
 
 log = logging.getLogger(__name__)
 
 SIMULATED_VOLUMES = "simulated-volume-controller"
-CONTROLLERS: dict[str, Callable[[Context], Controller]] = {
+CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
     "deployment-controller": DeploymentController,
     "replicaset-controller": ReplicaSetController,
     "replicationcontroller-controller": ReplicationControllerController,
@@ -95,29 +95,40 @@ CONTROLLERS: dict[str, Callable[[Context], Controller]] = {
     "persistentvolume-binder-controller": VolumeBinder,
     "ephemeral-volume-controller": EphemeralVolumeController,
     "resourceclaim-controller": ResourceClaimController,
-    "persistentvolumeclaim-protection-controller": ClaimProtectionController,
-    "persistentvolume-protection-controller": VolumeProtectionController,
+    "persistentvolumeclaim-protection-controller": PvcProtectionController,
+    "persistentvolume-protection-controller": PvProtectionController,
 }
 
-FOR_MACHINES: dict[str, Callable[[Context], Controller]] = {
+FOR_MACHINES: dict[str, Callable[[ControllerContext], Controller]] = {
     "bootstrap-signer-controller": BootstrapSigner,
     "token-cleaner-controller": TokenCleaner,
-    "node-ipam-controller": NodeNetworks,
-    "persistentvolume-attach-detach-controller": AttachmentController,
+    "node-ipam-controller": NodeIpamController,
+    "persistentvolume-attach-detach-controller": AttachDetachController,
 }
-"""What only clusters need that real machines can join."""
+"""The controllers that are needed only if real machines can join the cluster."""
 ON_REQUEST = {SIMULATED_VOLUMES: LocalVolumeController, **FOR_MACHINES}
 """Controllers that run only if they are named: "*" does not include them."""
 
 
 class ControllerManager:
-    """Runs controllers until `run` is cancelled. Raises what `choose_controllers` raises.
+    """Runs built-in and custom controllers against any Kubernetes API server, until `run` is cancelled.
 
-    names      which controllers, as in kube-controller-manager's --controllers: "*" is all, "-name" leaves one out; a subclass of
-               Controller runs in addition
-    others     further controllers by name, for those that need more than a Context, such as a cloud
+    A fake cluster starts one for you. Create your own to run controllers against another cluster.
 
-    The other parameters are those of Context.
+    Args:
+        client: The connection to the API server.
+        clock: Times delays and backoffs. Defaults to the system clock.
+        names: The controllers, as in kube-controller-manager's `--controllers`: "*" enables the default ones, "-name"
+            disables one. A subclass of `Controller` runs in addition.
+        root_ca: The CA certificate (PEM) to publish in every namespace.
+        signing: Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
+        sign_account_token: Returns a token for a service account and the name of a Secret.
+        collect_after_s: Seconds until the garbage collector starts to watch every resource.
+        others: Factories of further controllers by name, for those that need more than the context, such as a cloud.
+
+    Raises:
+        ValueError: A controller name is unknown.
+        TypeError: An entry of `names` is neither a string nor a subclass of `Controller`.
     """
 
     def __init__(
@@ -130,14 +141,14 @@ class ControllerManager:
         signing: Callable[[], tuple[bytes, bytes]] | None = None,
         sign_account_token: Callable[[Object, str], str] | None = None,
         collect_after_s: float = 0.0,
-        others: Mapping[str, Callable[[Context], Controller]] = {},
+        others: Mapping[str, Callable[[ControllerContext], Controller]] = {},
     ) -> None:
         clock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, clock)
         self._client = client
         self._clock = clock
         self.recorders: list[EventRecorder] = []
-        context = Context(
+        context = ControllerContext(
             client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, collect_after_s
         )
         chosen = {**choose_controllers(names), **others}
@@ -189,10 +200,18 @@ NOT_IMPLEMENTED = frozenset((
 """Other controllers of kube-controller-manager, which "-name" may turn off."""
 
 
-def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Callable[[Context], Controller]]:
-    """The chosen controllers by name: those of CONTROLLERS, in this order, then classes. names: see ControllerManager.
+def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Callable[[ControllerContext], Controller]]:
+    """Resolves a `--controllers` list. Use it to validate the list before a cluster starts.
 
-    Raises ValueError for an unknown name, and TypeError for what is neither a name nor a subclass of Controller.
+    Args:
+        names: Controller names, "*" for the default ones, "-name" to disable one, or subclasses of `Controller`.
+
+    Returns:
+        The factories by name: built-in controllers first, then the classes.
+
+    Raises:
+        ValueError: A controller name is unknown.
+        TypeError: An entry is neither a string nor a subclass of `Controller`.
     """
     wanted, classes = [], {}
     for name in names:

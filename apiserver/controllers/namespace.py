@@ -1,9 +1,9 @@
-"""Deletes the content of namespaces that are being deleted.
+"""The namespace controller: deletes the content of terminating namespaces.
 
 For each namespace with a deletionTimestamp, all objects of every namespaced resource are deleted: pods first, because other
 objects, such as NetworkPolicies, protect them while they run. When nothing is left, the finalizer "kubernetes" is removed through
 /finalize, and the API server removes the namespace. Until then, the namespace's conditions say what is left.
-Source of the rules: Kubernetes pkg/controller/namespace/deletion (OrderedNamespaceDeletion).
+Upstream: pkg/controller/namespace/deletion (OrderedNamespaceDeletion).
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from apiserver.client import Object, ServedResource, discover, is_deleting, key_of
-from apiserver.controllers.controller import Context, ObjectController
+from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import format_time, set_condition
-from kvcluster.timing.clock import back_off_s
+from kvcluster.timing.clock import backoff_s
 
 NAMESPACES = "namespaces"
 FINALIZER = "kubernetes"
@@ -24,7 +24,7 @@ RETRY_S = 0.2
 MAX_RETRY_S = 5.0
 
 
-class _Found(NamedTuple):
+class _Blockers(NamedTuple):
     """Why a namespace cannot be removed yet: failed discovery, rejected deletions, remaining objects and their finalizers."""
 
     undiscovered: list[str]
@@ -37,7 +37,7 @@ class NamespaceController(ObjectController):
     resource = NAMESPACES
     workers = 10
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=RETRY_S, max_delay_s=MAX_RETRY_S)
         self._attempts: dict[str, int] = {}
         self._objects.add_handler(on_delete=lambda obj: self._attempts.pop(key_of(obj), None))
@@ -49,9 +49,9 @@ class NamespaceController(ObjectController):
     async def reconcile_object(self, key: str, cached: Object) -> None:
         if not is_deleting(cached) or FINALIZER not in ((cached.get("spec") or {}).get("finalizers") or ()):
             return
-        # Discovery runs each time: objects of a new CustomResourceDefinition have to be deleted too.
+        # Discovery runs each time, because the objects of a new CRD must be deleted too.
         discovery = await discover(self._client)
-        found = _Found(list(discovery.failed), [], {}, {})
+        found = _Blockers(list(discovery.failed), [], {}, {})
         for batch in _in_order(discovery.resources):
             for resource in batch:
                 try:
@@ -65,9 +65,9 @@ class NamespaceController(ObjectController):
             return
         await self._report(cached, found)
         attempts = self._attempts[key] = self._attempts.get(key, 0) + 1
-        self.queue.add_after(key, back_off_s(attempts, RETRY_S, MAX_RETRY_S))
+        self.queue.add_after(key, backoff_s(attempts, RETRY_S, MAX_RETRY_S))
 
-    async def _empty(self, namespace: str, resource: ServedResource, found: _Found) -> None:
+    async def _empty(self, namespace: str, resource: ServedResource, found: _Blockers) -> None:
         """Deletes all objects of one resource, and counts those that are still there afterwards."""
         try:
             if not (await self._client.list(resource.name, namespace, limit=1, metadata_only=True)).get("items"):
@@ -102,7 +102,7 @@ class NamespaceController(ObjectController):
             namespace["spec"]["finalizers"] = [name for name in namespace["spec"]["finalizers"] if name != FINALIZER]
             await self._client.finalize(namespace)
 
-    async def _report(self, cached: Object, found: _Found) -> None:
+    async def _report(self, cached: Object, found: _Blockers) -> None:
         status = {**(cached.get("status") or {}), "phase": "Terminating"}
         now = format_time(self._clock.now_s())
         for type, value, reason, message in _conditions(found):
@@ -120,7 +120,7 @@ def _in_order(resources: Iterable[ServedResource]) -> tuple[list[ServedResource]
     return pods, [r for r in deletable if r not in pods]
 
 
-# Type; reason and beginning of the message if there is a problem; reason and message if there is none.
+# The type; the reason and message prefix for a problem; the reason and message without one.
 _CONDITIONS = (
     ("NamespaceDeletionDiscoveryFailure", "DiscoveryFailed", "Discovery failed for some groups, ",
      "ResourcesDiscovered", "All resources successfully discovered"),
@@ -135,8 +135,8 @@ _CONDITIONS = (
 )  # fmt: skip
 
 
-def _conditions(found: _Found) -> list[tuple[str, str, str, str]]:
-    """(type, status, reason, message), with Kubernetes' texts and in its order."""
+def _conditions(found: _Blockers) -> list[tuple[str, str, str, str]]:
+    """Returns (type, status, reason, message) of each condition, with upstream's messages and order."""
     failed, rejected = found.undiscovered, found.rejected
     wrong = (
         f"{len(failed)} failing: {'; '.join(failed)}" if failed else "",

@@ -1,6 +1,6 @@
-"""Gives every namespace what its pods need: the cluster's CA certificate, and the ServiceAccount "default".
+"""The root CA publisher and the ServiceAccount controller: create kube-root-ca.crt and "default" in each namespace.
 
-Source of the rules: Kubernetes pkg/controller/certificates/rootcacertpublisher and pkg/controller/serviceaccount.
+Upstream: pkg/controller/certificates/rootcacertpublisher and pkg/controller/serviceaccount.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 
 from apiserver.client import Object, is_deleting
-from apiserver.controllers.controller import Context, ObjectController
+from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.controllers.pod_control import ignoring_termination
 from apiserver.errors import ignoring
 
@@ -26,7 +26,7 @@ class RootCaController(ObjectController):
 
     resource = "namespaces"
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._data = {"ca.crt": context.root_ca}
         self._config_maps = context.informers.informer(CONFIG_MAPS, field_selector=f"metadata.name={NAME}")
@@ -62,7 +62,7 @@ class ServiceAccountController(ObjectController):
 
     resource = "namespaces"
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._accounts = context.informers.informer(SERVICE_ACCOUNTS)
         self._accounts.add_handler(on_delete=self._account_deleted)

@@ -1,4 +1,4 @@
-"""Gives nodes a network for their pods (`spec.podCIDR`), which the network plugins of real machines need.
+"""The node IPAM controller: allocates `spec.podCIDR` to nodes, which the CNI plugins of real machines need.
 
 Simulated nodes have theirs from the beginning, from the low end of the same range; so this controller begins at the high end.
 Source of the sizes: the defaults of kube-controller-manager --allocate-node-cidrs.
@@ -9,19 +9,19 @@ from __future__ import annotations
 from ipaddress import IPv4Network
 
 from apiserver.client import Object, is_deleting
-from apiserver.controllers.controller import Context, Controller
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.errors import ignoring
 
 NODES = "nodes"
 RANGE, NODE_BITS = IPv4Network("10.128.0.0/9"), 24
 
 
-class NodeNetworks(Controller):
+class NodeIpamController(Controller):
     """Keys are nodes."""
 
     workers = 1
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._nodes = context.informers.informer(NODES)
         self._nodes.add_handler(on_add=self._added)

@@ -1,11 +1,11 @@
-"""Detects nodes that stop reporting, and sets the taints that follow from the conditions of nodes.
+"""The node lifecycle controller: monitors node heartbeats, and taints nodes by their conditions.
 
     lease renewed ──► healthy ── not renewed for 50 s ──► Ready=Unknown, taint unreachable
                          ▲                                                │
                          └────────────── lease renewed, and the node reports Ready=True
 
-The 50 s are measured here, from when the lease was last seen to change; the times in the lease are from another machine's clock.
-Silence counts only while the controller can listen. So it reads the lease from the API server before it gives a node up. If it
+The 50 s are measured here, from when the lease was last seen to change; the times in the lease are from another host's clock.
+Missed heartbeats count only while the controller is healthy. So it gets the lease from the server before it marks a node. If it
 gets the response late, or could not write for as long, it was itself suspended or cut off, and all nodes get a new grace period.
 (In Kubernetes, such a controller loses its leader election and restarts, with the same effect.)
 A node without a lease can report its status instead, with a new lastHeartbeatTime.
@@ -13,7 +13,7 @@ Taints follow the condition Ready: False gives node.kubernetes.io/not-ready, Unk
 with NoSchedule and, as far as node_zones.py allows, with NoExecute. Other conditions, and spec.unschedulable, give NoSchedule
 taints (_PRESSURES). A new node has time to report for the first time.
 Pods of a node that stopped reporting are set to not ready, so that Services leave them out; taint_eviction.py deletes them.
-Source of the rules: Kubernetes pkg/controller/nodelifecycle.
+Upstream: pkg/controller/nodelifecycle.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from __future__ import annotations
 from math import inf
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, is_ready
-from apiserver.controllers.controller import Context, Controller
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.node_zones import Zones, zone_of
 from apiserver.controllers.pods import index_by_node, pods_on
 from apiserver.errors import ignoring
@@ -35,9 +35,9 @@ LEASE_NAMESPACE = "kube-node-lease"
 GRACE_S = 50.0
 STARTUP_GRACE_S = 60.0
 LATE_S = 7.0
-"""A check that ends more than this after it was due shows an outage of the controller, and not just a busy host."""
-GATHER_S = 1.0
-"""Nodes that stop within this time are judged together, before one of them loses its pods."""
+"""A check that finishes this many seconds late indicates an outage of the controller, not just a busy host."""
+BATCH_PERIOD_S = 1.0
+"""Nodes that fail within this many seconds are evaluated together, before any eviction starts."""
 NOT_READY = "node.kubernetes.io/not-ready"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 UNSCHEDULABLE = "node.kubernetes.io/unschedulable"
@@ -49,8 +49,8 @@ _PRESSURES = {
 }
 _OLD_LABELS = {"beta.kubernetes.io/arch": "kubernetes.io/arch", "beta.kubernetes.io/os": "kubernetes.io/os"}
 TTL = "node.alpha.kubernetes.io/ttl"
-"""For how many seconds kubelets may keep Secrets and ConfigMaps: 0, as in small clusters."""
-_OURS = (NOT_READY, UNREACHABLE, UNSCHEDULABLE, *_PRESSURES.values())
+"""For how many seconds kubelets may cache Secrets and ConfigMaps. It is 0, as in small clusters."""
+_MANAGED_TAINTS = (NOT_READY, UNREACHABLE, UNSCHEDULABLE, *_PRESSURES.values())
 
 
 class NodeLifecycleController(Controller):
@@ -58,7 +58,7 @@ class NodeLifecycleController(Controller):
 
     workers = 8
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, max_delay_s=LATE_S)
         self._nodes = context.informers.informer(NODES)
         self._leases = context.informers.informer(LEASES)
@@ -85,7 +85,7 @@ class NodeLifecycleController(Controller):
         self.queue.add(name)
 
     def _note_readiness(self, node: Object) -> None:
-        """Also reconciles other nodes for which the limit of evictions has changed."""
+        """Records the node's readiness, and enqueues the nodes whose eviction rate limit has changed."""
         name = node["metadata"]["name"]
         if is_ready(node):
             self._unready_s.pop(name, None)
@@ -118,7 +118,7 @@ class NodeLifecycleController(Controller):
         self._heartbeats_s[name] = self._clock.monotonic_s()
         if self._grace_s.get(name) != GRACE_S:
             self._grace_s[name] = GRACE_S
-            self.queue.add(name)  # it now waits for too long
+            self.queue.add(name)  # its timer was set for the longer startup grace period
 
     def _lease_renewed(self, lease: Object) -> None:
         if lease["metadata"]["namespace"] != LEASE_NAMESPACE:
@@ -138,7 +138,7 @@ class NodeLifecycleController(Controller):
         await self._complete(node)
         ready, now_s = _readiness(node), self._clock.monotonic_s()
         if ready != "Unknown" and self._deadline_s(node) <= now_s:
-            await self._check_silence(node)
+            await self._confirm_missed_heartbeats(node)
             now_s = self._clock.monotonic_s()
         left_s = self._deadline_s(node) - now_s
         if left_s <= 0:
@@ -158,8 +158,8 @@ class NodeLifecycleController(Controller):
             since_s = max(since_s, self._resumed_s)
         return since_s + self._grace_s.get(name, STARTUP_GRACE_S)
 
-    async def _check_silence(self, node: Object) -> None:
-        """Moves the node's deadline if the controller may have missed its heartbeats."""
+    async def _confirm_missed_heartbeats(self, node: Object) -> None:
+        """Extends the node's deadline if the controller may have missed its heartbeats."""
         name, lease = node["metadata"]["name"], None
         due_s = max(self._deadline_s(node), self._marked_s)  # if many nodes stop together, their checks queue up
         with ignoring("NotFound"):
@@ -213,13 +213,13 @@ class NodeLifecycleController(Controller):
             )
 
     def _may_evict(self, node: Object, now_s: float) -> bool:
-        """Whether an unready node may have the taint that deletes its pods; if not yet, it is reconciled again."""
+        """Whether an unready node may get its NoExecute taint now. If it is rate-limited, it is requeued."""
         name, taints = node["metadata"]["name"], (node.get("spec") or {}).get("taints") or ()
         if self._zones.is_lost:
             return False
         if any(taint["effect"] == "NoExecute" and taint["key"] in (NOT_READY, UNREACHABLE) for taint in taints):
             return True
-        wait_s: float | None = self._unready_s.get(name, now_s) + GATHER_S - now_s
+        wait_s: float | None = self._unready_s.get(name, now_s) + BATCH_PERIOD_S - now_s
         if wait_s is not None and wait_s <= 0:
             wait_s = self._zones.evict(name, now_s)
         self.reconcile_after(name, wait_s)
@@ -228,7 +228,7 @@ class NodeLifecycleController(Controller):
     async def _set_taints(self, node: Object, ready: str, now_s: float) -> None:
         """Replaces the taints that this controller manages, and keeps the others. ready: the status of the condition, or ""."""
         current: Objects = (node.get("spec") or {}).get("taints") or []
-        kept = [taint for taint in current if taint["key"] not in _OURS]
+        kept = [taint for taint in current if taint["key"] not in _MANAGED_TAINTS]
         wanted = [(key, "NoSchedule") for key in _pressures(node)]
         unready = {"False": NOT_READY, "Unknown": UNREACHABLE}.get(ready)
         if unready is not None:

@@ -1,10 +1,10 @@
-"""Limits how many unready nodes lose their pods, by zone. The cause may be the network, and their pods may be well.
+"""Rate-limits node evictions per zone, in case of a network partition.
 
-    no node of the cluster is ready                               none
-    more than two nodes of the zone, and at least 55 %, are not   none; one every 100 s if the zone has more than 50 nodes
-    otherwise, also if no node of the zone is ready               one every 10 s
+    no node of the cluster is ready                                  no evictions
+    more than two nodes of the zone, and at least 55 %, are unready  none; one node per 100 s in zones of over 50 nodes
+    otherwise, even if no node of the zone is ready                  one node per 10 s
 
-Source of the rules: Kubernetes pkg/controller/nodelifecycle (ComputeZoneState, handleDisruption).
+Upstream: pkg/controller/nodelifecycle (ComputeZoneState, handleDisruption).
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 from apiserver.client import Object
 from apiserver.objects.placement import topology_labels
 
-USUAL_S, SLOW_S = 10.0, 100.0
-LARGE_NODES = 50
-MOST_SHARE = 0.55
+NORMAL_INTERVAL_S, SECONDARY_INTERVAL_S = 10.0, 100.0
+LARGE_ZONE_NODES = 50
+UNHEALTHY_ZONE_THRESHOLD = 0.55
 
 Zone = tuple[tuple[str, str], ...]
 
@@ -33,18 +33,18 @@ class _Nodes:
     ready: dict[str, bool] = field(default_factory=dict)
     count_ready: int = 0
     evicted_s: float = float("-inf")
-    """When the last of them lost its pods."""
+    """When the last eviction in the zone started."""
 
-    def pace_s(self) -> float | None:
-        """The time between two nodes; None if no further node may lose its pods."""
+    def interval_s(self) -> float | None:
+        """Seconds between the evictions of two nodes, or None if evictions are stopped."""
         total, unready = len(self.ready), len(self.ready) - self.count_ready
-        if not self.count_ready or unready <= 2 or unready / total < MOST_SHARE:
-            return USUAL_S
-        return SLOW_S if total > LARGE_NODES else None
+        if not self.count_ready or unready <= 2 or unready / total < UNHEALTHY_ZONE_THRESHOLD:
+            return NORMAL_INTERVAL_S
+        return SECONDARY_INTERVAL_S if total > LARGE_ZONE_NODES else None
 
 
 class Zones:
-    """Knows which nodes are ready. `note` and `forget` return the names of nodes for which the limit has changed."""
+    """Tracks node readiness by zone. `note` and `forget` return the names of the nodes whose rate limit has changed."""
 
     def __init__(self) -> None:
         self._zones: dict[Zone, _Nodes] = {}
@@ -57,7 +57,7 @@ class Zones:
             return []
         affected = self.forget(name)
         nodes, was_lost = self._zones.setdefault(zone, _Nodes()), self.is_lost
-        before = nodes.pace_s()
+        before = nodes.interval_s()
         self._zone_of[name] = zone
         nodes.ready[name] = is_ready
         nodes.count_ready += is_ready
@@ -69,7 +69,7 @@ class Zones:
         if zone is None:
             return []
         nodes, was_lost = self._zones[zone], self.is_lost
-        before = nodes.pace_s()
+        before = nodes.interval_s()
         is_ready = nodes.ready.pop(name)
         nodes.count_ready -= is_ready
         self._count_ready -= is_ready
@@ -79,24 +79,26 @@ class Zones:
 
     @property
     def is_lost(self) -> bool:
-        """Whether no node of the whole cluster is ready. Then no pod has to leave its node."""
+        """Whether no node of the cluster is ready (full disruption). Then no pod is evicted."""
         return not self._count_ready
 
-    def _affected(self, nodes: _Nodes, pace_s: float | None, was_lost: bool) -> list[str]:
+    def _affected(self, nodes: _Nodes, interval_s: float | None, was_lost: bool) -> list[str]:
         if self.is_lost != was_lost:
             return list(self._zone_of)
-        return [] if nodes.pace_s() == pace_s else [name for name, is_ready in nodes.ready.items() if not is_ready]
+        return (
+            [] if nodes.interval_s() == interval_s else [name for name, is_ready in nodes.ready.items() if not is_ready]
+        )
 
     def evict(self, name: str, now_s: float) -> float | None:
-        """Asks whether a node may lose its pods now: 0 if so, and then others have to wait.
+        """Tries to start the eviction of a node. Returns 0 on success, which uses up the zone's rate limit.
 
-        Otherwise returns the seconds until it may, or None if that depends on other nodes.
+        Otherwise returns the seconds to wait, or None if that depends on other nodes.
         """
         nodes = self._zones[self._zone_of[name]]
-        pace_s = nodes.pace_s()
-        if self.is_lost or pace_s is None:
+        interval_s = nodes.interval_s()
+        if self.is_lost or interval_s is None:
             return None
-        left_s = nodes.evicted_s + pace_s - now_s
+        left_s = nodes.evicted_s + interval_s - now_s
         if left_s > 0:
             return left_s
         nodes.evicted_s = now_s

@@ -1,8 +1,8 @@
-"""Adopts and releases objects by selector, through owner references.
+"""Controller references: adopts and releases objects by label selector.
 
 The controller of an object is the owner reference with `controller: true`; there is at most one. An object that matches the
 selector and has no controller is adopted; one that no longer matches is released.
-Source of the rules: Kubernetes pkg/controller/controller_ref_manager.go.
+Upstream: pkg/controller/controller_ref_manager.go.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ async def claim(
 
 
 async def _check_owner(client: Client, owner: Object) -> None:
-    """Asks the server, because the informer's copy of the owner may be old."""
+    """Rereads the owner from the server, because the informer's copy may be stale."""
     metadata, (group, _, version) = owner["metadata"], owner["apiVersion"].rpartition("/")
     resource = ResourceName(group, version, f"{owner['kind'].lower()}s")
     current = await client.get(resource, metadata["name"], metadata["namespace"])

@@ -1,8 +1,8 @@
-"""Creates and deletes the pods of ReplicaSets, DaemonSets and Jobs.
+"""Creates and deletes the pods of ReplicaSets, DaemonSets and Jobs, with slow start and expectations.
 
 Pods are created in batches of 1, 2, 4, …: if a quota or an admission plugin rejects them, one request fails and not five
 hundred. Each creation and deletion is recorded as an expectation first, which is removed if the request fails.
-Source of the rules: Kubernetes pkg/controller/controller_utils.go (RealPodControl, slowStartBatch, ControllerExpectations).
+Upstream: pkg/controller/controller_utils.go (RealPodControl, slowStartBatch, ControllerExpectations).
 """
 
 from __future__ import annotations
@@ -25,8 +25,11 @@ PODS = "pods"
 BURST = 500
 """At most this many creations or deletions in one reconcile."""
 MAX_REQUESTS = 64
-"""At most this many of them at a time, so that the scheduler and the nodes keep up: pods that wait for them in thousands take
-memory, and are decoded again for each step. Owners share the number, but none waits for the requests of another."""
+"""The limit of concurrent pod requests, as backpressure for the scheduler and the nodes.
+
+Thousands of pending pods take memory, and are decoded again at each step. Owners share the limit, but none waits for
+another's requests.
+"""
 
 Item = TypeVar("Item")
 
@@ -57,17 +60,17 @@ class Expectations:
         return self._clock.monotonic_s() - expected.since_s >= EXPIRY_S
 
     def expect(self, key: str, creations: int, deletions: Iterable[str]) -> None:
-        """Replaces the key's expectations. creations: the number of new pods. deletions: the uids of deleted pods."""
+        """Replaces the key's expectations with a number of creations and the UIDs of pods to be deleted."""
         self._expected[key] = _Expected(creations, set(deletions), self._clock.monotonic_s())
 
     def creation_seen(self, key: str, count: int = 1) -> None:
-        """Call it for a failed creation too: the watch will never show it."""
+        """Lowers the expected creations. Call it for a failed creation too, which the watch will never show."""
         expected = self._expected.get(key)
         if expected is not None:
             expected.creations -= count
 
     def deletion_seen(self, key: str, uid: str) -> None:
-        """Call it for a failed deletion too. A second call for the same uid changes nothing."""
+        """Removes an expected deletion. Call it for a failed deletion too. It is idempotent."""
         expected = self._expected.get(key)
         if expected is not None:
             expected.deletions.discard(uid)
@@ -91,7 +94,7 @@ def pod_from_template(template: Object, owner: Object, name_prefix: str = "") ->
 
 
 def _batches(items: Sequence[Item], size: int, limit: Callable[[], int]) -> Iterator[Sequence[Item]]:
-    """size: of the first batch. Each further one is twice as large, up to `limit()`."""
+    """Yields batches that start at `size` and double, up to `limit()`."""
     start = 0
     while start < len(items):
         size = min(size, limit())
@@ -176,7 +179,7 @@ class PodControl:
 
 @contextmanager
 def ignoring_termination() -> Iterator[None]:
-    """Suppresses the error of a namespace that is being deleted, and so rejects new objects. Others, as of a quota, may end."""
+    """Suppresses the error with which a terminating namespace rejects new objects. Other errors may be transient."""
     try:
         yield
     except StatusError as error:

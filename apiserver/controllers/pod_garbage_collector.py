@@ -1,18 +1,18 @@
-"""Deletes pods that no kubelet will delete: those of deleted nodes, and those that were deleted before they had a node.
+"""The pod garbage collector (PodGC): deletes the pods of deleted nodes, and terminating pods without a node.
 
 Pods are first set to Failed, so that their Job counts them; those that had a node also get the condition DisruptionTarget.
 A node may register again, so it counts as deleted only after it has been missing for QUARANTINE_S and the server confirms it.
 Pods being deleted on a node with the taint out-of-service are removed at once. The oldest finished pods
 beyond THRESHOLD are deleted, too.
-Source of the rules: Kubernetes pkg/controller/podgc.
+Upstream: pkg/controller/podgc.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, is_deleting, is_finished
 from apiserver.controllers.controller import (
-    Context,
     Controller,
+    ControllerContext,
     delete_object,
     find_object,
     mark_disrupted,
@@ -36,7 +36,7 @@ class PodGarbageCollector(Controller):
 
     workers = 4
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         self._nodes = context.informers.informer(NODES)

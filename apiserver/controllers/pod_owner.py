@@ -1,7 +1,7 @@
 """The base class of controllers whose objects own pods: ReplicaSets, StatefulSets, DaemonSets and Jobs.
 
-It watches the owners and the pods, and reconciles an owner when one of its pods changes, but not while the informer does not show
-all pods that were created or deleted (Expectations).
+It watches the owners and the pods. It reconciles an owner when one of its pods changes, once the owner's expectations
+are satisfied.
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ from abc import abstractmethod
 from collections.abc import Callable
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
-from apiserver.controllers.controller import Context, Controller
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.ownership import index_orphans, owner_of, selector_matches
 from apiserver.controllers.pod_control import EXPIRY_S, Expectations, PodControl
 from apiserver.controllers.pods import is_relevant_change, next_available_s
 
 
 class PodOwnerController(Controller):
-    """resource, kind: of the owners; component: the name under which events are recorded."""
+    """Subclasses set the owners' `resource` and `kind`, and the `component` that records Events."""
 
     resource: str
     kind: str
     component: str
 
-    def __init__(self, context: Context, **delays_s: float) -> None:
+    def __init__(self, context: ControllerContext, **delays_s: float) -> None:
         super().__init__(context, **delays_s)
         self._owners = context.informers.informer(self.resource)
         self._pods = context.informers.informer("pods")
@@ -36,7 +36,7 @@ class PodOwnerController(Controller):
 
     @abstractmethod
     def _delay_s(self, owner: Object) -> float:
-        """How long changes of the owner's pods are collected before the owner is reconciled."""
+        """Seconds for which pod changes are batched before the owner is reconciled."""
 
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
         """Returns a function that says whether the owner may have a pod."""
@@ -107,5 +107,5 @@ class PodOwnerController(Controller):
         self.reconcile_after(key, available_s, self._expiry_s(key))
 
     def _expiry_s(self, key: str) -> float | None:
-        """After how many seconds events that are still expected are given up; None if there are none."""
+        """Seconds until unsatisfied expectations expire, or None if they are satisfied."""
         return None if self._expectations.satisfied(key) else EXPIRY_S

@@ -1,6 +1,6 @@
-"""Properties of pods that controllers need: whether one is active, ready or available, and which to delete first.
+"""Pod helpers for controllers: whether a pod is active, ready or available, and which pods to delete first.
 
-Source of the rules: Kubernetes pkg/controller/controller_utils.go (IsPodActive, ActivePodsWithRanks) and
+Upstream: pkg/controller/controller_utils.go (IsPodActive, ActivePodsWithRanks) and
 pkg/api/v1/pod (IsPodReady, IsPodAvailable).
 """
 
@@ -20,10 +20,11 @@ _WAIT_PER_POD_S = 0.0001
 _MANY = 50
 
 
-def gather_s(pods: int) -> float:
-    """How many seconds changes of a workload's pods are collected before it is reconciled again.
+def batch_period_s(pods: int) -> float:
+    """Seconds for which the pod changes of a workload are batched before it is reconciled.
 
-    A reconcile looks at every pod: with 1,000 pods there are at most 10 reconciles a second; below 50 pods there is no delay.
+    A reconcile visits every pod. With 1,000 pods there are at most 10 reconciles a second; below 50 pods there is no
+    delay.
     """
     return pods * _WAIT_PER_POD_S if pods >= _MANY else 0.0
 
@@ -100,7 +101,7 @@ def is_available(pod: Object, min_ready_s: int, now_s: float) -> bool:
 
 
 def is_relevant_change(old: Object, pod: Object) -> bool:
-    """Whether an update changes what controllers read that count pods or list their addresses."""
+    """Whether a pod update matters to controllers that count pods or publish their addresses."""
     before, after = old.get("status") or {}, pod.get("status") or {}
     return (
         _counted_status(before) != _counted_status(after)
@@ -133,7 +134,7 @@ def watch_members(pods: Informer, groups: Informer, changed: Callable[[Object], 
 
 
 def only_advances(old: Object, pod: Object) -> bool:
-    """Whether a pod on its way to be ready has come further, and has lost nothing: a binding adds labels, for example."""
+    """Whether an update only moves a pod towards readiness and removes nothing. For example, a binding adds labels."""
     before, after = old["metadata"], pod["metadata"]
     return (
         is_active(pod)

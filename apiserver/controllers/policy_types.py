@@ -1,18 +1,18 @@
-"""Checks the expressions of ValidatingAdmissionPolicies against the schemas of the matched kinds; writes warnings to the status.
+"""Type-checks the CEL expressions of ValidatingAdmissionPolicies, and writes warnings to their status.
 
-Source of the rules: Kubernetes pkg/controller/validatingadmissionpolicystatus.
+Upstream: pkg/controller/validatingadmissionpolicystatus.
 """
 
 from __future__ import annotations
 
-import apiserver.objects.kinds as kinds  # as a whole, because few clusters need the kinds, which take long to load
+import apiserver.objects.kinds as kinds  # lazy package: the kinds are slow to load and rarely needed
 from apiserver.client import Object
 from apiserver.controllers.controller import ObjectController
 from apiserver.errors import ignoring
 from apiserver.objects.meta import Type, split_api_version
 
 POLICIES = "admissionregistration.k8s.io/v1/validatingadmissionpolicies"
-DEFINITIONS = "apiextensions.k8s.io/v1/customresourcedefinitions"
+CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
 class PolicyTypesController(ObjectController):
@@ -45,11 +45,11 @@ class PolicyTypesController(ObjectController):
         known = catalog.find(group, version, plural) if plural else catalog.find_kind(group, version, kind)
         if known is not None:
             return known.kind, known.schema
-        definitions: list[Object] = []
-        with ignoring("Forbidden"):  # Kubernetes' role for this controller does not name them
-            definitions, _ = await self._client.list_all(DEFINITIONS)
-        for definition in definitions:
-            spec, names = definition["spec"], definition["spec"]["names"]
+        crds: list[Object] = []
+        with ignoring("Forbidden"):  # upstream's role for this controller cannot list CRDs
+            crds, _ = await self._client.list_all(CRDS)
+        for crd in crds:
+            spec, names = crd["spec"], crd["spec"]["names"]
             if spec["group"] == group and (names["plural"] == plural or names["kind"] == kind):
                 schemas = {each["name"]: (each.get("schema") or {}).get("openAPIV3Schema") for each in spec["versions"]}
                 schema = schemas.get(version)

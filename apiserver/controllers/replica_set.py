@@ -1,9 +1,9 @@
-"""ReplicaSets and ReplicationControllers: runs as many pods as spec.replicas says, and reports how many there are.
+"""The ReplicaSet and ReplicationController controllers: keep spec.replicas pods running, and report their status.
 
 One reconcile: adopt and release pods; create missing pods or delete surplus ones, unless the informer does not show earlier
 creations and deletions yet; write the status if it changed. While many pods become ready, it is written every PROGRESS_S and at
 the end, and nothing is counted in between. `pods.rank_for_deletion` chooses which pods to delete.
-Source of the rules: Kubernetes pkg/controller/replicaset.
+Upstream: pkg/controller/replicaset.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.client import Object, Objects, controller_of, find_condition, is_deleting, is_ready, key_of
-from apiserver.controllers.controller import Context
+from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.ownership import claim
 from apiserver.controllers.pod_control import BURST, PODS, is_namespace_terminating, pod_from_template
 from apiserver.controllers.pod_owner import PodOwnerController
 from apiserver.controllers.pods import (
-    gather_s,
+    batch_period_s,
     is_available,
     only_advances,
     rank_for_deletion,
@@ -35,22 +35,24 @@ class ReplicaSetController(PodOwnerController):
     component = "replicaset-controller"
     counts_terminating = True
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._written_s: dict[str, float] = {}  # when the status of each owner was written
-        # How many pods of each owner are not available yet. Until the last one is, only progress is to be written.
+        # The number of each owner's pods that are not available yet. Until it is 0, status writes are rate-limited.
         self._missing: dict[str, int] = {}
         self._replicas: dict[str, Replicas] = {}
 
     def _delay_s(self, owner: Object) -> float:
         known = self._replicas.get(key_of(owner))  # a set that shrinks to 0 still has its pods
-        return gather_s(max(owner["spec"].get("replicas") or 0, 0 if known is None else len(known)))
+        return batch_period_s(max(owner["spec"].get("replicas") or 0, 0 if known is None else len(known)))
 
     def _owner_updated(self, old: Object, owner: Object) -> None:
-        """A new status is no reason to count at once, unless pods are missing or surplus: each count would cause the next."""
+        """Delays the reconcile after a status-only update, unless pods are missing or surplus. Otherwise each write
+        would trigger the next.
+        """
         is_complete = (owner.get("status") or {}).get("replicas", 0) == owner["spec"].get("replicas")
-        has_only_news = is_complete and version_of(old) == version_of(owner)
-        self.queue.add_after(key_of(owner), self._delay_s(owner) if has_only_news else 0)
+        is_status_only = is_complete and version_of(old) == version_of(owner)
+        self.queue.add_after(key_of(owner), self._delay_s(owner) if is_status_only else 0)
 
     def _is_relevant(self, old: Object, pod: Object) -> bool:
         if not super()._is_relevant(old, pod):
@@ -60,10 +62,10 @@ class ReplicaSetController(PodOwnerController):
         if missing is None or not only_advances(old, pod):
             return True
         self._missing[key] = missing = missing - (is_ready(pod) and not is_ready(old))
-        pause_s = self._pause_s(key)
-        if missing <= 0 or pause_s <= 0:
+        delay_s = self._write_delay_s(key)
+        if missing <= 0 or delay_s <= 0:
             return True
-        self.reconcile_after(key, pause_s)
+        self.reconcile_after(key, delay_s)
         return False
 
     async def reconcile(self, key: str) -> None:
@@ -94,7 +96,7 @@ class ReplicaSetController(PodOwnerController):
         status = self._build_status(owner, counted, failure, now_s)
         if self.counts_terminating:
             status["terminatingReplicas"] = sum(replica.is_terminating for replica in replicas)
-        if gather_s(len(active)) and not owner["spec"].get("minReadySeconds"):
+        if batch_period_s(len(active)) and not owner["spec"].get("minReadySeconds"):
             self._missing[key] = len(active) - status.get("availableReplicas", 0)
         if without_zeros(status) != without_zeros(owner.get("status") or {}):
             await self._write_status(key, owner, status)
@@ -110,13 +112,13 @@ class ReplicaSetController(PodOwnerController):
         elif difference < 0:
             await self._control.change(key, owner, delete=rank_for_deletion(active)[: min(-difference, BURST)])
 
-    def _pause_s(self, key: str) -> float:
-        """How long progress is not written yet."""
+    def _write_delay_s(self, key: str) -> float:
+        """Seconds until the next progress-only status write is allowed."""
         return self._written_s.get(key, -PROGRESS_S) + PROGRESS_S - self._clock.monotonic_s()
 
     async def _write_status(self, key: str, owner: Object, status: Object) -> None:
         if _is_progress(owner, status):
-            wait_s = self._pause_s(key)
+            wait_s = self._write_delay_s(key)
             if wait_s > 0:
                 self.reconcile_after(key, wait_s)
                 return
@@ -164,7 +166,7 @@ def _is_progress(owner: Object, status: Object) -> bool:
     available = status.get("availableReplicas", 0)
     ready = {name: status.get(name, 0) for name in ("readyReplicas", "availableReplicas")}
     return (
-        gather_s(replicas) > 0
+        batch_period_s(replicas) > 0
         and available < replicas
         and all(count >= old.get(name, 0) for name, count in ready.items())
         and without_zeros({**old, **ready}) == without_zeros(status)
@@ -172,7 +174,7 @@ def _is_progress(owner: Object, status: Object) -> bool:
 
 
 class ReplicationControllerController(ReplicaSetController):
-    """The older kind: its selector is a map of labels."""
+    """The controller of the legacy kind, whose selector is a map of labels."""
 
     resource = "replicationcontrollers"
     kind = "ReplicationController"

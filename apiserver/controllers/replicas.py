@@ -1,4 +1,4 @@
-"""What a ReplicaSet has to know of its pods. Of thousands of them, only those that have changed are looked at again."""
+"""Caches per-pod results for the ReplicaSet controller, so that a reconcile re-evaluates only the changed pods."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from apiserver.controllers.pods import is_active, is_terminating
 
 
 class Replica(NamedTuple):
-    """pod: the version that this is about. is_matching: whether the owner's selector matches it.
+    """The cached results for one version of a pod.
 
-    has_all_labels: whether it has those of the owner's template.
+    `is_matching` refers to the owner's selector, and `has_all_labels` to the labels of its template.
     """
 
     pod: Object
@@ -24,7 +24,7 @@ class Replica(NamedTuple):
 
 
 class Replicas:
-    """The pods of one owner, as long as its spec does not change. matches: its selector."""
+    """The cache of one owner, valid until its spec changes. `matches` is its selector."""
 
     def __init__(self, owner: Object, matches: Callable[[Object], bool]) -> None:
         self.version = version_of(owner)
@@ -36,7 +36,7 @@ class Replicas:
         return len(self._known)
 
     def find(self, pod: Object) -> Replica:
-        """What is known of this version of the pod."""
+        """Returns the results for this version of the pod, and computes them if necessary."""
         metadata = pod["metadata"]
         known = self._known.get(metadata["name"])
         if known is None or known.pod is not pod:
@@ -47,12 +47,12 @@ class Replicas:
         return known
 
     def keep(self, replicas: list[Replica]) -> None:
-        """Forgets all others."""
+        """Drops the entries of all other pods."""
         if len(self._known) > len(replicas):
             self._known = {replica.pod["metadata"]["name"]: replica for replica in replicas}
 
 
 def version_of(owner: Object) -> tuple[str, int]:
-    """Changes with the owner's spec."""
+    """Returns the owner's UID and generation, which change with its spec."""
     metadata = owner["metadata"]
     return metadata["uid"], metadata.get("generation", 0)

@@ -1,10 +1,10 @@
-"""ResourceClaims: makes those of pods from templates, and frees the devices of pods that have ended.
+"""The ResourceClaim controller: creates claims from templates, and deallocates them when their pods finish.
 
     pod with a template ──► claim, named in the pod's status ──scheduler──► allocated and reserved for the pod
-    pod ended or gone   ──► no longer reserved ──► if it was the last user: not allocated ──► a claim made for it is deleted
+    pod done or gone    ──► no longer reserved ──► if it was the last user: not allocated ──► a claim made for it is deleted
 
 Claims that users create stay, and may be allocated again, on another node. A pod that was bound without the scheduler gets its
-claims reserved here, if they are allocated. Source of the rules: Kubernetes pkg/controller/resourceclaim.
+claims reserved here, if they are allocated. Upstream: pkg/controller/resourceclaim.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from apiserver.client import Object, controller_of, is_deleting, is_finished, key_of
-from apiserver.controllers.controller import Context, Controller, delete_object, find_object
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.ownership import controller_reference
 from apiserver.controllers.pods import node_name_of
 from apiserver.errors import StatusError, ignoring
@@ -21,7 +21,7 @@ from apiserver.objects.placement import (
     POD_CLAIM_NAME,
     PodClaim,
     claim_names,
-    is_made_for,
+    is_owned_by_pod,
     is_reserved_for,
     pod_claims,
     reservation,
@@ -45,7 +45,7 @@ class ResourceClaimController(Controller):
 
     workers = 10
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("resource_claim")
         self._pods = context.informers.informer(PODS)
@@ -97,7 +97,7 @@ class ResourceClaimController(Controller):
     # ---- pods that need claims
 
     async def _serve(self, pod: Object) -> None:
-        """Makes the pod's claims, and reserves them if the pod was bound without the scheduler."""
+        """Creates the pod's claims, and reserves them if the pod was bound without the scheduler."""
         made: dict[str, str] = {}
         for wanted in pod_claims(pod):
             if not wanted.template_name or await self._exists(pod, wanted):
@@ -123,13 +123,13 @@ class ResourceClaimController(Controller):
             claim = await find_object(self._client, CLAIMS, wanted.claim_name, namespace)
         if claim is None:
             self._created.pop(f"{namespace}/{wanted.claim_name}", None)
-        return claim is not None and is_made_for(claim, pod)
+        return claim is not None and is_owned_by_pod(claim, pod)
 
     def _find_made(self, pod: Object, wanted: PodClaim) -> Object | None:
         """A claim that was made for the pod before its status could be written."""
         for claim in (*self._claims.owned_by(pod["metadata"]["uid"]), *self._created.values()):
             noted = (claim["metadata"].get("annotations") or {}).get(POD_CLAIM_NAME)
-            if noted == wanted.name and is_made_for(claim, pod) and not is_deleting(claim):
+            if noted == wanted.name and is_owned_by_pod(claim, pod) and not is_deleting(claim):
                 return claim
         return None
 
@@ -147,7 +147,7 @@ class ResourceClaimController(Controller):
         return claim
 
     async def _note(self, pod: Object, made: dict[str, str]) -> None:
-        """Writes the names of the claims into the pod's status. The pod is then seen again."""
+        """Writes the claims' names to the pod's status, which triggers another reconcile."""
         metadata = pod["metadata"]
         noted = (pod.get("status") or {}).get("resourceClaimStatuses") or ()
         names = {entry["name"]: entry["resourceClaimName"] for entry in noted if entry.get("resourceClaimName")} | made
@@ -166,7 +166,7 @@ class ResourceClaimController(Controller):
     async def _reserve(self, pod: Object) -> None:
         for used in pod_claims(pod):
             claim = self._claims.get(used.claim_name, pod["metadata"]["namespace"])
-            if claim is None or (used.template_name and not is_made_for(claim, pod)):
+            if claim is None or (used.template_name and not is_owned_by_pod(claim, pod)):
                 continue
             status = claim.get("status") or {}
             if status.get("allocation") and not is_reserved_for(claim, pod):
@@ -207,7 +207,7 @@ class ResourceClaimController(Controller):
                 await self._client.update(CLAIMS, {**claim, "metadata": {**claim["metadata"], "finalizers": kept}})
 
     def _has_lost_its_pod(self, claim: Object) -> bool:
-        """Whether the pod that the claim was made for has ended or was replaced. Claims of missing pods are garbage."""
+        """Whether the claim's owning pod has finished or was replaced. The garbage collector handles missing pods."""
         owner = controller_of(claim)
         if owner is None or (owner["apiVersion"], owner["kind"]) != ("v1", "Pod") or is_deleting(claim):
             return False
@@ -230,7 +230,7 @@ def _uses(pod: Object) -> Iterable[str]:
 
 
 def _build_claim(pod: Object, name: str, template: Object) -> Object:
-    """name: of the claim in the pod. template: the spec of the ResourceClaimTemplate."""
+    """Builds the claim that the pod calls `name`, from the spec of a ResourceClaimTemplate."""
     given, owner = template.get("metadata") or {}, controller_reference(pod)
     del owner["blockOwnerDeletion"]
     metadata = {
@@ -245,7 +245,7 @@ def _build_claim(pod: Object, name: str, template: Object) -> Object:
 
 
 def _prefix(pod_name: str, claim_name: str) -> str:
-    """Of a generated name. Both names are cut in proportion if they are long."""
+    """Returns the generateName prefix. Long names are truncated proportionally."""
     prefix = f"{pod_name}-{claim_name}-"
     if len(prefix) <= _MAX_PREFIX:
         return prefix

@@ -1,10 +1,10 @@
-"""ResourceQuotas: counts what the objects of a namespace use.
+"""The ResourceQuota controller: recalculates the usage in each quota's status.
 
 The API server adds created objects to the quota's status, in the same transaction. This controller counts all objects again when
-some were deleted or have ended, and when a quota was changed. It reads the quota first and then the objects: if an object is
-created in between, the quota changes, the write of the count fails with a Conflict, and the count is repeated.
+some were deleted or have finished, and when a quota was changed. It reads the quota first and then the objects: if an object is
+created in between, the quota changes, the write of the count fails with a Conflict, and the count is retried.
 
-Source of the rules: Kubernetes pkg/controller/resourcequota.
+Upstream: pkg/controller/resourcequota.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from itertools import chain
 
 from apiserver.client import Informer, Object, Objects, ResourceName, discover, key_of, split_key
-from apiserver.controllers.controller import Context, Controller
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.errors import StatusError
 from apiserver.objects.placement import (
     QUOTAS_IGNORE,
@@ -26,32 +26,32 @@ from apiserver.objects.placement import (
 
 QUOTAS = "resourcequotas"
 CLASSES = "resource.k8s.io/v1/deviceclasses"
-DEFINITIONS = "apiextensions.k8s.io/v1/customresourcedefinitions"
-GATHER_S = 0.1
+CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
+BATCH_PERIOD_S = 0.1
 """Objects that are deleted within this time are counted together."""
 CHECK_S = 0.5
 """How long after a change of its status a quota is checked. Every created object changes the status."""
 UNKNOWN_S = 10.0
-"""How often a resource that is not served is looked for again."""
+"""The interval at which discovery is retried for a resource that is not served."""
 _WHOLE = ("pods", "services", "persistentvolumeclaims", RESOURCE_CLAIMS)
 """Resources whose usage depends on the content of the objects, not only on their number."""
 
 _COUNTED_STATUS = ("phase", "allocatedResources", "currentVolumeAttributesClassName", "modifyVolumeStatus")
 """Status fields that the usage depends on."""
-RECOUNT_S = 300.0
-"""How often everything is counted again: a pod whose node is lost stops counting when its grace period ends, without an event."""
+RESYNC_S = 300.0
+"""The resync period. A pod on a lost node stops counting when its grace period expires, without any event."""
 
 
 class ResourceQuotaController(Controller):
     """Keys are ResourceQuotas."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, max_delay_s=CHECK_S)
         self._informers = context.informers
         self._quotas = context.informers.informer(QUOTAS)
         self._served: dict[str, ResourceName] = {}
         self._watched: dict[str, Informer] = {}
-        self._definitions: Informer | None = None
+        self._crds: Informer | None = None
         self._quotas.add_handler(on_change=self._quota_changed)
 
     def _quota_changed(self, quota: Object) -> None:
@@ -60,18 +60,18 @@ class ResourceQuotaController(Controller):
 
     def _object_gone(self, obj: Object) -> None:
         for quota in self._quotas.list(obj["metadata"]["namespace"]):
-            self.queue.add_after(key_of(quota), GATHER_S)
+            self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
 
     def _object_updated(self, old: Object, obj: Object) -> None:
         before, now = old.get("status") or {}, obj.get("status") or {}
         if old["spec"] != obj["spec"] or any(before.get(field) != now.get(field) for field in _COUNTED_STATUS):
             self._object_gone(obj)
 
-    def _definition_changed(self, definition: Object) -> None:
-        """Another version may be served now. A definition has the name that quotas use for the resource."""
-        if self._served.pop(definition["metadata"]["name"], None) is not None:
+    def _crd_changed(self, crd: Object) -> None:
+        """Forgets the served version of a changed CRD. A CRD's name is the one that quotas use for its resource."""
+        if self._served.pop(crd["metadata"]["name"], None) is not None:
             for quota in self._quotas.list():
-                self.queue.add_after(key_of(quota), GATHER_S)
+                self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
 
     async def reconcile(self, key: str) -> None:
         namespace, name = split_key(key)
@@ -100,7 +100,7 @@ class ResourceQuotaController(Controller):
         status = {"hard": hard, "used": used}
         if status != quota.get("status"):
             await self._update_status(QUOTAS, quota, status)
-        self.queue.add_after(key, RECOUNT_S, is_routine=True)
+        self.queue.add_after(key, RESYNC_S, is_routine=True)
 
     async def _count(self, resource: ResourceName, resource_name: str, quota: Object) -> Object:
         is_whole = resource_name in _WHOLE
@@ -124,9 +124,9 @@ class ResourceQuotaController(Controller):
         """Watches the deletions of a resource. Returns its name and served version; None if it is not served."""
         if name in self._served:
             return self._served[name]
-        if "." in name and self._definitions is None:
-            self._definitions = self._informers.informer(DEFINITIONS, metadata_only=True)
-            self._definitions.add_handler(on_change=self._definition_changed, on_delete=self._definition_changed)
+        if "." in name and self._crds is None:
+            self._crds = self._informers.informer(CRDS, metadata_only=True)
+            self._crds.add_handler(on_change=self._crd_changed, on_delete=self._crd_changed)
         served = None if name in QUOTAS_IGNORE else (await discover(self._client)).find(name)
         if served is None or not served.namespaced or served.name.plural != name.partition(".")[0]:
             return None

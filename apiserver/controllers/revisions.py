@@ -1,8 +1,8 @@
-"""Keeps the history of a workload's template in ControllerRevisions, which `kubectl rollout history` and `undo` read.
+"""Keeps a workload's template history in ControllerRevisions, which `kubectl rollout history` and `undo` read.
 
 The data of a revision is a patch that restores the template. A new template gets a new revision. If a template was used before,
 its old revision gets the highest number. Beyond revisionHistoryLimit, the oldest revisions without pods are deleted. StatefulSets
-and DaemonSets share this module. Source of the rules: Kubernetes pkg/controller/history.
+and DaemonSets share this module. Upstream: pkg/controller/history.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MAX_COLLISIONS = 16
 
 
 class RevisionHistory(NamedTuple):
-    """current: the revision of the present template. collisions: how often a revision's name was already taken."""
+    """The revision of the current template, all revisions, and the number of name collisions so far."""
 
     current: Object
     revisions: Objects
@@ -99,7 +99,7 @@ def _build(owner: Object, data: Object, number: int, collision: int, label: str)
 
 
 async def _create(client: Client, built: Object) -> Object | None:
-    """None if another template's revision has this name. That of an earlier owner with the same template is taken as it is."""
+    """Creates a revision, or reuses an equal one of an earlier owner. Returns None on a name collision."""
     metadata = built["metadata"]
     with ignoring("AlreadyExists"):
         return await client.create(REVISIONS, built)

@@ -1,8 +1,8 @@
-"""Computes how many replicas each ReplicaSet of a Deployment should have next, and the hashes of templates. Pure functions.
+"""Deployment rollout arithmetic as pure functions: the next size of each ReplicaSet, and pod template hashes.
 
 `new` is the ReplicaSet of the current template, `old` are all others. `desired` reads the replicas asked for in the spec,
 `available` the number reached in the status.
-Source of the rules: Kubernetes pkg/controller/deployment (rolling.go, sync.go) and deployment/util.
+Upstream: pkg/controller/deployment (rolling.go, sync.go) and deployment/util.
 """
 
 from __future__ import annotations
@@ -113,8 +113,8 @@ def next_new_size(deployment: Object, replica_sets: Objects, new: Object) -> int
     if desired(new) >= replicas or is_recreate(deployment):
         return replicas
     surge, _ = resolve_limits(deployment)
-    room = replicas + surge - sum(map(desired, replica_sets))
-    return desired(new) + max(min(room, replicas - desired(new)), 0)
+    headroom = replicas + surge - sum(map(desired, replica_sets))
+    return desired(new) + max(min(headroom, replicas - desired(new)), 0)
 
 
 def shrink_old(deployment: Object, replica_sets: Objects, old: Objects, new: Object) -> list[Resize]:
@@ -126,17 +126,17 @@ def shrink_old(deployment: Object, replica_sets: Objects, old: Objects, new: Obj
         return []
     _, max_unavailable = resolve_limits(deployment)
     least = desired(deployment) - max_unavailable
-    room = sum(map(desired, replica_sets)) - least - (desired(new) - available(new))
-    if room <= 0:
+    headroom = sum(map(desired, replica_sets)) - least - (desired(new) - available(new))
+    if headroom <= 0:
         return []
     sizes = {replica_set["metadata"]["uid"]: desired(replica_set) for replica_set in old}
     ordered = oldest_first(old)
     for replica_set in ordered:
         uid = replica_set["metadata"]["uid"]
-        unhealthy = min(room, max(sizes[uid] - available(replica_set), 0))
+        unhealthy = min(headroom, max(sizes[uid] - available(replica_set), 0))
         sizes[uid] -= unhealthy
-        room -= unhealthy
-    spare = min(room, sum(map(available, replica_sets)) - least)
+        headroom -= unhealthy
+    spare = min(headroom, sum(map(available, replica_sets)) - least)
     for replica_set in ordered:
         uid = replica_set["metadata"]["uid"]
         healthy = min(max(spare, 0), sizes[uid])

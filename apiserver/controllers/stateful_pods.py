@@ -1,6 +1,6 @@
-"""Builds the pods and claims of StatefulSets: their names, labels, volumes and owners. Pure functions.
+"""Builds the pods and PVCs of StatefulSets: their names, labels, volumes and owners. Pure functions.
 
-Source of the rules: Kubernetes pkg/controller/statefulset/stateful_set_utils.go.
+Upstream: pkg/controller/statefulset/stateful_set_utils.go.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ POD_INDEX = "apps.kubernetes.io/pod-index"
 
 
 def parent_and_ordinal(name: str) -> tuple[str, int]:
-    """("web", 3) for "web-3"; ("", -1) for a name of another form."""
+    """Splits "web-3" into ("web", 3). Returns ("", -1) for a name of another form."""
     parent, dash, ordinal = name.rpartition("-")
     if not dash or not (ordinal.isascii() and ordinal.isdigit()) or (len(ordinal) > 1 and ordinal[0] == "0"):
         return "", -1
@@ -55,7 +55,7 @@ def is_running_and_ready(pod: Object) -> bool:
 
 
 def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> Object:
-    """The pod of an ordinal, with its labels and the volumes of its claims."""
+    """The pod of an ordinal, with its labels and the volumes of its PVCs."""
     name = f"{owner['metadata']['name']}-{ordinal}"
     pod = pod_from_template(template, owner)
     metadata, spec = pod["metadata"], pod["spec"]
@@ -81,14 +81,14 @@ def identity(name: str, ordinal: int) -> dict[str, str]:
 
 
 def claim_names(owner: Object, ordinal: int) -> dict[str, str]:
-    """The names of the ordinal's claims, by the name of their volume."""
+    """The names of the ordinal's PVCs, by the name of their volume."""
     name = owner["metadata"]["name"]
     templates = owner["spec"].get("volumeClaimTemplates") or ()
     return {t["metadata"]["name"]: f"{t['metadata']['name']}-{name}-{ordinal}" for t in templates}
 
 
 def build_claims(owner: Object, ordinal: int) -> Objects:
-    """The claims of an ordinal, with the labels of their template and of the set's selector."""
+    """The PVCs of an ordinal, with the labels of their template and of the set's selector."""
     claims = []
     names = claim_names(owner, ordinal)
     for template in owner["spec"].get("volumeClaimTemplates") or ():
@@ -109,10 +109,10 @@ def build_claims(owner: Object, ordinal: int) -> Objects:
 
 
 def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
-    """The owner references that a claim should have by persistentVolumeClaimRetentionPolicy, and those to other objects.
+    """The owner references that a PVC should have by persistentVolumeClaimRetentionPolicy, and those to other objects.
 
-    whenDeleted: Delete    the set owns the claim, so that both are deleted together
-    whenScaled: Delete     the pod owns the claim while the pod is removed by scaling down
+    whenDeleted: Delete    the set owns the PVC, so that both are deleted together
+    whenScaled: Delete     the pod owns the PVC while the pod is removed by scaling down
     """
     policy = owner["spec"].get("persistentVolumeClaimRetentionPolicy") or {}
     uids = {owner["metadata"]["uid"]}

@@ -1,4 +1,4 @@
-"""StatefulSets: runs pods with fixed names and claims of their own, one after another or all at once.
+"""The StatefulSet controller: runs pods with stable names and their own PVCs, in order or in parallel.
 
 One reconcile: adopt and release pods; find the revision of the template; for each ordinal, in order: replace a finished pod,
 create a missing one, wait for one that is not ready; delete pods beyond the last ordinal, highest first; with RollingUpdate,
@@ -7,8 +7,8 @@ delete pods of another revision, highest first, down to the partition, as far as
 podManagementPolicy OrderedReady makes one step per reconcile, Parallel all that are possible. An update deletes a pod, and the
 next reconcile creates it again: below the partition with the current revision, else with the update revision, which becomes the
 current one when all pods have it.
-Pod names are fixed, so no expectations are needed: creating a pod twice ends in AlreadyExists.
-Source of the rules: Kubernetes pkg/controller/statefulset.
+Pod names are fixed, so no expectations are needed: creating a pod twice fails with AlreadyExists.
+Upstream: pkg/controller/statefulset.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from collections.abc import Awaitable, Callable
 
 from apiserver.client import Object, Objects, is_deleting, is_finished
 from apiserver.controllers import revisions
-from apiserver.controllers.controller import Context, patch_metadata
+from apiserver.controllers.controller import ControllerContext, patch_metadata
 from apiserver.controllers.ownership import claim, index_orphans
 from apiserver.controllers.pod_control import BURST, PODS, is_namespace_terminating, slow_start
 from apiserver.controllers.pod_owner import PodOwnerController
-from apiserver.controllers.pods import gather_s, is_available
+from apiserver.controllers.pods import batch_period_s, is_available
 from apiserver.controllers.rollout import scaled
 from apiserver.controllers.stateful_pods import (
     build_claims,
@@ -50,14 +50,14 @@ class StatefulSetController(PodOwnerController):
     kind = "StatefulSet"
     component = "statefulset-controller"
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._claims = context.informers.informer(CLAIMS)
         self._revisions = context.informers.informer(revisions.REVISIONS)
         index_orphans(self._revisions)
 
     def _delay_s(self, owner: Object) -> float:
-        return gather_s(replicas_of(owner))
+        return batch_period_s(replicas_of(owner))
 
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
         """Pods have to match by name too: "web-0" belongs to "web"."""
@@ -108,7 +108,9 @@ class StatefulSetController(PodOwnerController):
             self._recorder.event(owner, "Warning", f"Failed{verb}", message)
 
     async def create(self, owner: Object, pod: Object) -> Object:
-        """Raises AlreadyExists while another pod has the name, such as one of a deleted set: only a retry sees its end."""
+        """Creates a pod and its PVCs. Raises AlreadyExists while another pod has the name; only a retry notices its
+        deletion.
+        """
         try:
             await self.create_claims(owner, pod)
             made = await self._client.create(PODS, pod)
@@ -132,13 +134,13 @@ class StatefulSetController(PodOwnerController):
         self.record(owner, "Delete", pod, None)
 
     async def update(self, owner: Object, pod: Object) -> None:
-        """Restores the labels that identify the pod, and the owners of its claims."""
+        """Restores the labels that identify the pod, and the owners of its PVCs."""
         is_changed = await self._update_identity(pod)
         if await self.update_claims(owner, pod) or is_changed:
             self.record(owner, "Update", pod, None)
 
     async def _update_identity(self, pod: Object) -> bool:
-        """Returns whether something was missing."""
+        """Restores the pod's identity labels. Returns whether any was missing."""
         metadata = pod["metadata"]
         wanted = identity(metadata["name"], ordinal_of(pod))
         if wanted.items() <= (metadata.get("labels") or {}).items():
@@ -148,7 +150,9 @@ class StatefulSetController(PodOwnerController):
         return True
 
     async def create_claims(self, owner: Object, pod: Object) -> None:
-        """Raises StatusError also while an earlier claim of the same name is being deleted."""
+        """Creates the pod's missing PVCs. Raises StatusError, also while an earlier PVC of the same name is
+        terminating.
+        """
         for built in build_claims(owner, ordinal_of(pod)):
             metadata = built["metadata"]
             found = self._claims.get(metadata["name"], metadata["namespace"])
@@ -174,7 +178,7 @@ class StatefulSetController(PodOwnerController):
             self._recorder.event(owner, "Normal", "SuccessfulCreate", message)
 
     async def update_claims(self, owner: Object, pod: Object) -> bool:
-        """Sets the owners of the pod's claims as persistentVolumeClaimRetentionPolicy says. Returns whether one has changed."""
+        """Sets the owners of the pod's PVCs as persistentVolumeClaimRetentionPolicy says. Returns whether one has changed."""
         is_changed = False
         for name in claim_names(owner, ordinal_of(pod)).values():
             found = self._claims.get(name, owner["metadata"]["namespace"])
@@ -302,12 +306,12 @@ class _Sync:
         rolling = strategy.get("rollingUpdate") or {}
         limit = max(scaled(rolling.get("maxUnavailable", 1), replicas_of(self._owner), math.floor), 1)
         available = [not is_deleting(pod) and self._is_available(pod) for pod in replicas]
-        room = limit - available.count(False)
+        headroom = limit - available.count(False)
         first = int(rolling.get("partition") or 0)
         for pod, serves in reversed([*zip(replicas, available, strict=True)][first:]):
-            if revision_of(pod) == self._update["metadata"]["name"] or is_deleting(pod) or (serves and room <= 0):
+            if revision_of(pod) == self._update["metadata"]["name"] or is_deleting(pod) or (serves and headroom <= 0):
                 continue
-            room -= serves
+            headroom -= serves
             await self._controller.delete(self._owner, pod)
 
 

@@ -1,11 +1,11 @@
-"""Deletes pods from nodes with NoExecute taints that they do not tolerate, or no longer tolerate.
+"""The taint eviction controller: evicts pods from nodes with NoExecute taints that they do not tolerate.
 
     taint appears ─► pod does not tolerate it ─► deleted now
                   └─► tolerates it for tolerationSeconds ─► deleted then, unless the taint is removed before
                   └─► tolerates it without a limit ─► stays
 
 The time starts when this controller sees the taint; other changes of the node or the pod do not restart it.
-A pod gets the condition DisruptionTarget before it is deleted. Source of the rules: Kubernetes pkg/controller/tainteviction.
+A pod gets the condition DisruptionTarget before it is deleted. Upstream: pkg/controller/tainteviction.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 from abc import abstractmethod
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, key_of
-from apiserver.controllers.controller import Context, Controller, delete_object, if_changed, mark_disrupted
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, if_changed, mark_disrupted
 from apiserver.controllers.pods import index_by_node, node_name_of, pods_on
 from apiserver.objects.placement import toleration_matches
 
@@ -24,7 +24,7 @@ CANCELLING = "Cancelling deletion"
 
 
 class PodEviction(Controller):
-    """Deletes each pod when its time has come. Keys are pods."""
+    """The base of the eviction controllers: deletes each pod when its toleration expires. Keys are pods."""
 
     workers = 8
     component: str
@@ -32,19 +32,19 @@ class PodEviction(Controller):
     disruption: tuple[str, str]
     """Reason and message of the condition DisruptionTarget."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         self._recorder = context.recorder(self.component)
-        # Pods that will be deleted: since when this is known, by key, with their uids.
+        # The pods with a pending eviction, by key: their UID, and since when it is pending.
         self._since_s: dict[str, tuple[str, float]] = {}
         self._pods.add_handler(on_delete=self._pod_deleted)
 
     def _pod_deleted(self, pod: Object) -> None:
-        """Says so if somebody else has deleted the pod before its time came."""
+        """Records the cancellation if another client deletes the pod before its eviction."""
         disruption = find_condition(pod, "DisruptionTarget") or {}
         if self._since_s.pop(key_of(pod), None) is not None and disruption.get("reason") != self.disruption[0]:
-            self._tell(pod, CANCELLING)
+            self._record_event(pod, CANCELLING)
 
     @abstractmethod
     def _left_s(self, pod: Object, waited_s: float) -> float | None:
@@ -65,17 +65,17 @@ class PodEviction(Controller):
         left_s = self._left_s(pod, now_s - since_s)
         if left_s is None:
             if self._since_s.pop(key, None) is not None:
-                self._tell(pod, CANCELLING)
+                self._record_event(pod, CANCELLING)
             return
         self._since_s[key] = (uid, since_s)
         if left_s > 0:
             self.queue.add_after(key, left_s)
             return
-        self._tell(pod, "Marking for deletion")
+        self._record_event(pod, "Marking for deletion")
         await self._evict(pod)
         self._since_s.pop(key, None)
 
-    def _tell(self, pod: Object, what: str) -> None:
+    def _record_event(self, pod: Object, what: str) -> None:
         self._recorder.event(pod, "Normal", self.event_reason, self._describe(what, pod))
 
     async def _evict(self, pod: Object) -> None:
@@ -88,7 +88,7 @@ class TaintEvictionController(PodEviction):
     event_reason = "TaintManagerEviction"
     disruption = ("DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint")
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._nodes = context.informers.informer(NODES)
         index_by_node(self._pods)

@@ -1,9 +1,9 @@
-"""Writes a service account token without expiry into each Secret of type kubernetes.io/service-account-token.
+"""The token controller: writes a non-expiring token into each Secret of type kubernetes.io/service-account-token.
 
 An annotation of the Secret names the account. The Secret also gets the cluster's CA certificate and the namespace. A Secret whose
 account does not exist, or was replaced by another of the same name, is deleted. Without a signing key nothing happens, as with
 kube-controller-manager without --service-account-private-key-file.
-Source of the rules: Kubernetes pkg/controller/serviceaccount/tokens_controller.go.
+Upstream: pkg/controller/serviceaccount/tokens_controller.go.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import copy
 from base64 import b64encode
 
 from apiserver.client import Object, is_deleting, key_of, split_key
-from apiserver.controllers.controller import Context, ObjectController, delete_object, find_object
+from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, find_object
 from apiserver.errors import ignoring
 
 SECRETS = "secrets"
@@ -32,7 +32,7 @@ def _account_of(secret: Object) -> str:
 class TokenSecretController(ObjectController):
     resource = SECRETS
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._sign = context.sign_account_token
         self._root_ca = context.root_ca

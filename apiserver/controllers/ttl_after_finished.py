@@ -1,6 +1,6 @@
-"""Deletes finished Jobs and their pods after ttlSecondsAfterFinished.
+"""The TTL-after-finished controller: deletes finished Jobs and their pods after ttlSecondsAfterFinished.
 
-Source of the rules: Kubernetes pkg/controller/ttlafterfinished.
+Upstream: pkg/controller/ttlafterfinished.
 """
 
 from __future__ import annotations

@@ -1,18 +1,18 @@
-"""Binds claims to persistent volumes, and keeps the phase in the status of both.
+"""The PersistentVolume controller: binds PersistentVolumeClaims (PVC) to PersistentVolumes (PV), and sets their phase.
 
-    claim ─┬─ a free volume suits it ─────────────────────────────────────────────▶ bound to the smallest one
-           ├─ its class waits for the first pod, which has no node yet ───────────▶ Pending; the scheduler selects a node
-           └─ its class has a provisioner: an annotation requests a volume from it ──▶ bound when the volume exists
-    a bound claim whose volume is gone: Lost                    a volume whose claim is gone: Released
+    PVC ─┬─ an available PV matches ─────────────────────────────────▶ bound to the smallest one
+         ├─ WaitForFirstConsumer, and no node is selected yet ───────▶ Pending; the scheduler selects a node
+         └─ its class has a provisioner: an annotation requests a PV ─▶ bound when the PV exists
+    a bound PVC whose PV is gone: Lost                    a PV whose PVC is gone: Released
 
-A claim and its volume name each other. The volume is written first, so that two claims never get the same one.
-Source: Kubernetes pkg/controller/volume/persistentvolume; the rules are in apiserver/objects/placement/volumes.py.
+A PVC and its PV reference each other. The PV is written first, so that two PVCs never get the same one. Upstream:
+pkg/controller/volume/persistentvolume. The matching rules are in apiserver/objects/placement/volumes.py.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, is_deleting, split_key
-from apiserver.controllers.controller import Context, Controller, delete_object, find_object
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
 from apiserver.objects.placement import (
     BIND_COMPLETED,
@@ -22,16 +22,16 @@ from apiserver.objects.placement import (
     find_mismatch,
     is_bound_claim,
     is_free_volume,
-    is_kept_for,
+    is_prebound_to,
     smallest_volume,
-    volume_suits,
-    waits_for_pod,
+    volume_matches_claim,
+    waits_for_first_consumer,
 )
 
 CLASSES = "storage.k8s.io/v1/storageclasses"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 STORAGE_PROVISIONERS = ("volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner")
-"""Annotations of a claim that name the provisioner of its volume. Provisioners read one of them."""
+"""The PVC annotations that name its provisioner. Provisioners read either."""
 PROVISIONED_BY = "pv.kubernetes.io/provisioned-by"
 _LOST = "Data on the volume is lost!"
 _OPEN_INDEX = "class of claims without a volume"
@@ -55,9 +55,9 @@ def _volume_named_by(claim: Object) -> list[str]:
 class VolumeBinder(Controller):
     """Keys are PersistentVolumeClaims (NAMESPACE/NAME) and PersistentVolumes (NAME)."""
 
-    workers = 1  # two claims that are bound at once would choose the same volume
+    workers = 1  # two PVCs that are bound concurrently would choose the same PV
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._recorder = context.recorder("persistentvolume-controller")
         self._classes = context.informers.informer(CLASSES)
@@ -112,7 +112,7 @@ class VolumeBinder(Controller):
             await self._find_volume(claim)
 
     async def _check_volume(self, claim: Object, name: str) -> None:
-        """Binds the claim to the volume that it names, or marks the claim as lost."""
+        """Binds the PVC to the PV that it names, or marks the PVC as Lost."""
         volume = self._volumes.get(name)
         if volume is None:
             volume = await find_object(self._client, VOLUMES, name)
@@ -120,7 +120,7 @@ class VolumeBinder(Controller):
         if volume is not None and is_free and (why := find_mismatch(volume, claim)):
             text = f'Cannot bind to requested volume "{name}": {why}'
             self._recorder.event(claim, "Warning", "VolumeMismatch", text)
-        elif volume is not None and (is_kept_for(volume, claim) or not volume["spec"].get("claimRef")):
+        elif volume is not None and (is_prebound_to(volume, claim) or not volume["spec"].get("claimRef")):
             await self._bind(claim, volume)
         elif volume is not None and not is_bound_claim(claim):
             text = f'volume "{name}" already bound to a different claim.'
@@ -132,18 +132,20 @@ class VolumeBinder(Controller):
             await self._mark_lost(claim, "ClaimLost", f"Bound claim has lost its PersistentVolume. {_LOST}")
 
     async def _find_volume(self, claim: Object) -> None:
-        """Binds the claim to a volume, or records an event that says what the claim waits for."""
+        """Binds the PVC to a PV, or records an Event that says what it waits for."""
         class_name = claim["spec"].get("storageClassName")
         if class_name is None and (default := self._default_class()) is not None:
             await self._patch(CLAIMS, claim, {"spec": {"storageClassName": default}})
             return  # the change causes another reconcile
         storage_class = self._classes.get(class_name) if class_name else None
         annotations = claim["metadata"].get("annotations") or {}
-        waits = waits_for_pod(storage_class) and SELECTED_NODE not in annotations
+        waits = waits_for_first_consumer(storage_class) and SELECTED_NODE not in annotations
         volumes = self._volumes.list()
-        found = smallest_volume(each for each in volumes if is_kept_for(each, claim))
+        found = smallest_volume(each for each in volumes if is_prebound_to(each, claim))
         if found is None and not waits:
-            found = smallest_volume(each for each in volumes if is_free_volume(each) and volume_suits(each, claim))
+            found = smallest_volume(
+                each for each in volumes if is_free_volume(each) and volume_matches_claim(each, claim)
+            )
         if found is not None:
             await self._bind(claim, found)
         elif waits:
@@ -177,7 +179,7 @@ class VolumeBinder(Controller):
             self._recorder.event(claim, "Normal", "ExternalProvisioning", _REQUESTED.format(provisioner))
 
     async def _bind(self, claim: Object, volume: Object) -> None:
-        """Writes the volume first, then the claim. Leaves out steps that are already done."""
+        """Writes the PV first, then the PVC. Skips the steps that are already done."""
         spec = volume["spec"]
         name = volume["metadata"]["name"]
         metadata = claim["metadata"]
@@ -253,10 +255,10 @@ class VolumeBinder(Controller):
         self._recorder.event(volume, "Warning", "VolumeFailedDelete", text)
 
     async def _find_claim(self, volume: Object) -> Object | None:
-        """The claim that the volume is reserved for; None if the server, too, has none."""
+        """Returns the PVC that the PV's claimRef names, or None if the server confirms that it is gone."""
         reference = volume["spec"]["claimRef"]
         name, namespace = reference.get("name", ""), reference.get("namespace", "")
         claim = self._claims.get(name, namespace)
-        if (claim is None or not is_kept_for(volume, claim)) and reference.get("uid"):
+        if (claim is None or not is_prebound_to(volume, claim)) and reference.get("uid"):
             claim = await find_object(self._client, CLAIMS, name, namespace) if name and namespace else None
-        return claim if claim is not None and is_kept_for(volume, claim) else None
+        return claim if claim is not None and is_prebound_to(volume, claim) else None

@@ -1,10 +1,10 @@
-"""Keeps a claim while a pod uses it, and a volume while a claim is bound to it, by finalizers.
+"""The PVC and PV protection controllers: finalizers keep a PVC while a pod uses it, and a PV while it is bound.
 
-The condition Unused of a bound claim says since when no pod has used it, or since when one has.
+The condition Unused of a bound PVC says since when it has been unused, or in use.
 
-A missing finalizer is added (admission adds it on creation). When an object is being deleted and nothing uses it any more, its
-finalizer is removed; for a claim, the server is asked for its pods first, because an informer may be behind.
-Source of the rules: Kubernetes pkg/controller/volume/pvcprotection and pvprotection.
+A missing finalizer is added (admission adds it on creation). It is removed once the object is terminating and unused.
+For a PVC, the pods are first listed from the server, because an informer may be stale. Upstream:
+pkg/controller/volume/pvcprotection and pvprotection.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from apiserver.client import (
     key_of,
     split_key,
 )
-from apiserver.controllers.controller import Context, ObjectController, patch_status, set_finalizer
+from apiserver.controllers.controller import ControllerContext, ObjectController, patch_status, set_finalizer
 from apiserver.controllers.pods import node_name_of
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement import claim_of
+from apiserver.objects.placement import pvc_name_of
 
 CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"
@@ -44,11 +44,11 @@ _USED = {
 }
 
 
-class ClaimProtectionController(ObjectController):
+class PvcProtectionController(ObjectController):
     resource = CLAIMS
     workers = 2
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         index_by_claim(self._pods)
@@ -93,7 +93,7 @@ class ClaimProtectionController(ObjectController):
         return _is_used(key, pods)
 
 
-class VolumeProtectionController(ObjectController):
+class PvProtectionController(ObjectController):
     resource = VOLUMES
     workers = 1
 
@@ -115,21 +115,21 @@ def index_by_claim(pods: Informer) -> None:
 
 
 def pods_with(claim_key: str, pods: Informer) -> Objects:
-    """The pods that mount a claim."""
+    """The pods that mount a PVC."""
     return pods.store.by_index(_CLAIM_INDEX, claim_key)
 
 
 def claims_of(pod: Object, *, ephemeral: bool = True) -> list[str]:
-    """The keys of the claims that a pod names. ephemeral: also those of its ephemeral volumes."""
+    """The keys of a pod's PVCs. With `ephemeral`, those of its ephemeral volumes are included."""
     metadata, volumes = pod["metadata"], (pod.get("spec") or {}).get("volumes") or ()
-    names = [claim_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
+    names = [pvc_name_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
     return [f"{metadata.get('namespace', '')}/{name}" for name in names if name]
 
 
 def _is_used(key: str, pods: Objects) -> bool:
-    """Whether a pod uses the claim: from when it has a node until it is gone, because its node may still write to the volume.
+    """Whether a pod uses the PVC: from its binding until it is gone, because its node may still write to the volume.
 
-    The claims of ephemeral volumes are free once the pod has stopped; otherwise, pod and claim would wait for each other.
+    The PVCs of ephemeral volumes are free once the pod has stopped. Otherwise pod and PVC would wait for each other.
     """
     return any(node_name_of(pod) and key in claims_of(pod, ephemeral=not _has_stopped(pod)) for pod in pods)
 

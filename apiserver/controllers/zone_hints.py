@@ -1,8 +1,8 @@
-"""Hints for Services with the annotation `service.kubernetes.io/topology-mode: Auto`: each zone gets its share of the endpoints.
+"""Topology aware routing: zone hints for Services with the annotation `service.kubernetes.io/topology-mode: Auto`.
 
-The share is that of the zone's CPUs. Endpoints serve their own zone, except for those that a zone with too few gets from others.
+Each zone gets endpoints in proportion to its CPUs. Endpoints serve their own zone, unless another zone has too few.
 Without enough endpoints for all zones there are no hints, and an event says why. The field `trafficDistribution` replaces the
-annotation, which counts if a Service has both. Source of the rules: Kubernetes endpointslice/topologycache.
+annotation, which counts if a Service has both. Upstream: endpointslice/topologycache.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ ZONE = "topology.kubernetes.io/zone"
 CONTROL_PLANE = {"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"}
 MAX_OVERLOAD = 0.2
 NODES_DELAY_S = 1.0
-"""Changes of nodes are collected for this time."""
+"""Node changes are batched for this many seconds."""
 
 
 class NoHintsError(ValueError):
@@ -44,7 +44,7 @@ class ZoneHints:
         nodes.add_handler(on_add=self._node_changed, on_update=self._node_updated, on_delete=self._node_changed)
 
     def add(self, service: Object, slices: Objects) -> None:
-        """Changes `slices`, which are all of the Service."""
+        """Adds hints in place to `slices`, which must be all slices of the Service."""
         key, family = key_of(service), slices[0]["addressType"]
         if not wants_zone_hints(service):
             if self._has_hints.pop(key, False):
@@ -69,7 +69,7 @@ class ZoneHints:
             self._recorder.event(service, "Normal", "TopologyAwareHintsEnabled", message)
 
     def forget(self, key: str) -> None:
-        """For Services that are gone."""
+        """Forgets a deleted Service."""
         self._has_hints.pop(key, None)
 
     def _node_updated(self, old: Object, node: Object) -> None:
@@ -83,7 +83,7 @@ class ZoneHints:
 
 
 def _capacity(node: Object) -> tuple[str, int] | None:
-    """The node's zone and its CPUs in thousandths; None if it does not count, since it is not ready or of the control plane."""
+    """The node's zone and CPU in millicores, or None for unready and control plane nodes."""
     labels = node["metadata"].get("labels") or {}
     if not is_ready(node) or not CONTROL_PLANE.isdisjoint(labels):
         return None
@@ -92,7 +92,7 @@ def _capacity(node: Object) -> tuple[str, int] | None:
 
 
 def cpu_shares(nodes: Objects) -> dict[str, float]:
-    """The part of all CPUs that each zone has. Empty if there is one zone only, or a node does not tell its zone or CPUs."""
+    """Each zone's fraction of all CPUs. Empty if there is only one zone, or if a node reports no zone or CPU."""
     cpus: Counter[str] = Counter()
     for capacity in map(_capacity, nodes):
         if capacity is not None:

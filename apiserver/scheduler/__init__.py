@@ -1,15 +1,18 @@
 """The scheduler (upstream: kube-scheduler), and the public API for authors of scheduler plugins.
 
-A plugin implements one or more extension points, such as `FilterPlugin` or `ScorePlugin`, and is listed in a `SchedulerConfig`.
-Import all names from this module; its submodules are internal.
+A plugin implements one or more extension points, such as `FilterPlugin` or `ScorePlugin`, and is listed in a
+`SchedulerConfig`. Import all names from this module; its submodules are internal.
 
-To understand the code, read framework.py and extension_points.py first, then cycle.py (one decision), queue.py and cache.py (with
-drawings of their states) and scheduler.py (the loop). The scheduler is a client, and works with any Kubernetes API server.
+To understand the code, read framework.py and extension_points.py first, then cycle.py (the scheduling cycle), queue.py
+and cache.py (with state diagrams) and scheduler.py (the main loop). The scheduler is an API client, and works with any
+Kubernetes API server.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Informer, InformerFactory
+from apiserver.objects.meta import LabelSelector
+from apiserver.objects.meta.selectors import Requirement
 from apiserver.scheduler.affinity_terms import AffinityTerm
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig, check_config, parse_config
 from apiserver.scheduler.extender_config import ExtenderConfig
@@ -57,16 +60,13 @@ from apiserver.scheduler.framework import (
     wait,
 )
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_to_status import Candidate, Nomination, Rejections
+from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 from apiserver.scheduler.profile import PluginError, WeightedPlugin
 from apiserver.scheduler.scheduler import Scheduler
 from apiserver.scheduler.simulation import Placement, Simulation, simulate
 
 __all__ = [
-    "MAX_NODE_SCORE",
-    "SKIP",
-    "SUCCESS",
     "AffinityTerm",
     "BindPlugin",
     "Candidate",
@@ -79,8 +79,11 @@ __all__ = [
     "Informer",
     "InformerFactory",
     "InformerPlugin",
+    "LabelSelector",
+    "MAX_NODE_SCORE",
     "NamedPlugin",
     "NodeInfo",
+    "NodeToStatus",
     "Nomination",
     "NormalizeScorePlugin",
     "PermitPlugin",
@@ -100,9 +103,11 @@ __all__ = [
     "ProfileConfig",
     "QueueSortPlugin",
     "QueueingHintPlugin",
-    "Rejections",
+    "Requirement",
     "ReservePlugin",
     "RuleCountPlugin",
+    "SKIP",
+    "SUCCESS",
     "Scheduler",
     "SchedulerConfig",
     "ScorePlugin",

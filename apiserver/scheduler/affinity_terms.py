@@ -1,4 +1,4 @@
-"""Parses the terms of a pod's affinity and anti-affinity to other pods."""
+"""Parses a pod's inter-pod affinity and anti-affinity terms."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ NamespaceLabels = Mapping[str, Mapping[str, str]]
 
 
 class AffinityTerm(NamedTuple):
-    """A term of a pod's affinity or anti-affinity to other pods."""
+    """A parsed term of inter-pod affinity or anti-affinity."""
 
     is_anti: bool
     # 1 to 100 for a preference, negative for anti-affinity; 0 if the term is required.
     weight: int
     topology_key: str
-    # Of the other pods.
+    # Selects the other pods.
     selector: LabelSelector
-    # Where the other pods are: in these namespaces, and in those that the selector selects.
+    # The other pods are in these namespaces, or in those that match `namespace_selector`.
     namespaces: tuple[str, ...]
     namespace_selector: LabelSelector | None
 

@@ -1,4 +1,4 @@
-"""The scheduler's view of the cluster: the nodes and their pods.
+"""The scheduler cache: the nodes and their pods, including assumed pods.
 
 As soon as a node is chosen for a pod, the pod is assumed to be on it, so that the next decision counts the pod before it is
 bound. The watch confirms this; if the binding fails, the assumption is forgotten:
@@ -10,6 +10,7 @@ bound. The watch confirms this; if the binding fails, the assumption is forgotte
 
 A pod is on one node at most. The watch overrides an assumption. Pods of an unknown node are kept until the node appears.
 The cache records every change, so that candidates.py can update its results for the changed nodes only.
+Upstream: pkg/scheduler/backend/cache.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ from apiserver.scheduler.node_info import NodeInfo, is_same_for_plugins
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MIN_CHANGES = 10
-"""How many changes are kept, or as many as there are nodes if these are more. Beyond that, it is cheaper to look at all nodes."""
+"""The change log keeps at least this many entries, or one per node. Beyond that, evaluating all nodes is cheaper."""
 MAX_PRIORITY = 2**31 - 1
 
 
-class Change(NamedTuple):
-    """removed, added: a pod of the node. Both None: the node itself was added, changed or removed."""
+class NodeChange(NamedTuple):
+    """A pod was removed from or added to a node. If both are None, the node itself was added, changed or removed."""
 
     node_name: str
     removed: PodInfo | None = None
@@ -35,10 +36,13 @@ class Change(NamedTuple):
 
 
 class Cache:
-    """nodes: NodeInfos by name, which never change.
+    """The nodes with their pods, and a log of recent changes.
 
-    selected_labels: the label keys by which pods select other pods. topology_keys: those of the pods' affinity terms. Both only
-    grow. nominated: for each node, the pods for which preemption makes room there.
+    Attributes:
+        nodes: Immutable NodeInfos, by name.
+        selected_labels: The label keys by which pods select other pods. It only grows.
+        topology_keys: The topology keys of the pods' affinity terms. It only grows.
+        nominated: The nominated pods of each node.
     """
 
     def __init__(self) -> None:
@@ -52,10 +56,10 @@ class Cache:
         self._pods: dict[PodKey, PodInfo] = {}
         self._pods_of_unknown_nodes: dict[str, dict[PodKey, PodInfo]] = {}
         self._assumed: dict[PodKey, str] = {}
-        self._changes: list[Change] = []
+        self._changes: list[NodeChange] = []
         self._dropped = 0
 
-    # ---- what has changed ----
+    # ---- the change log ----
 
     @property
     def position(self) -> int:
@@ -63,14 +67,14 @@ class Cache:
         return self._dropped + len(self._changes)
 
     def remembers(self, position: int) -> bool:
-        """Whether the changes after a position are known. If there were many, it is cheaper to look at every node."""
+        """Whether the change log still reaches back to this position."""
         return position >= self._dropped
 
-    def changes_since(self, position: int) -> list[Change] | None:
-        """The changes after a position; None if it does not remember them."""
+    def changes_since(self, position: int) -> list[NodeChange] | None:
+        """Returns the changes after a position, or None if the log no longer reaches back to it."""
         return self._changes[position - self._dropped :] if self.remembers(position) else None
 
-    def _note(self, change: Change) -> None:
+    def _record(self, change: NodeChange) -> None:
         self._changes.append(change)
         limit = max(MIN_CHANGES, len(self.nodes))
         if len(self._changes) > 2 * limit:
@@ -88,26 +92,26 @@ class Cache:
             return False
         for pod in self._pods_of_unknown_nodes.pop(name, {}).values():
             info.add_pod(pod)
-        self._note(Change(name))
+        self._record(NodeChange(name))
         return True
 
     def renew_node(self, name: str) -> None:
-        """Replaces a node by an equal copy, because results of plugins for it are not valid any more."""
+        """Replaces a node with an equal copy, to invalidate the cached plugin results for it."""
         if name in self.nodes:
             self.nodes[name] = self.nodes[name].copy()
-            self._note(Change(name))
+            self._record(NodeChange(name))
 
     def remove_node(self, name: str) -> None:
         info = self.nodes.pop(name, None)
         if info is not None:
-            self._note(Change(name))
+            self._record(NodeChange(name))
             if info.pods:
                 self._pods_of_unknown_nodes[name] = dict(info.pods)
 
     # ---- pods ----
 
     def _replace(self, node_name: str, old: PodInfo | None, new: PodInfo | None) -> None:
-        """Replaces a pod of one node. old None: the pod is added. new None: it is removed."""
+        """Replaces a pod of one node. If `old` is None, the pod is added. If `new` is None, it is removed."""
         info = self.nodes.get(node_name)
         if info is None:
             pods = self._pods_of_unknown_nodes.setdefault(node_name, {})
@@ -121,7 +125,7 @@ class Cache:
             info.remove_pod(old.key)
         if new is not None:
             info.add_pod(new)
-        self._note(Change(node_name, old, new))
+        self._record(NodeChange(node_name, old, new))
 
     def _place(self, pod: PodInfo) -> None:
         self.withdraw(pod.key)
@@ -184,7 +188,7 @@ class Cache:
             del self._owners[pod.owner]
 
     def has_pods_of(self, owner: str) -> bool:
-        """Whether a pod with this owner has a node. owner: its uid."""
+        """Whether any pod of the owner with this UID is assigned to a node."""
         return owner in self._owners
 
     @property
@@ -195,7 +199,7 @@ class Cache:
     # ---- nominations ----
 
     def nominate(self, pod: PodInfo, node_name: str) -> None:
-        """Reserves room on the node for this pod, against pods with the same or a lower priority."""
+        """Nominates the pod for a node, which reserves its resources against pods of the same or a lower priority."""
         self.withdraw(pod.key)
         self._nominations[pod.key] = node_name
         self.nominated.setdefault(node_name, {})[pod.key] = pod

@@ -1,19 +1,20 @@
-"""Finds and scores the nodes for a class of equal pods.
+"""Incremental filtering and scoring: caches the feasible nodes of an equivalence class of pods.
 
-Pods from one template have the same requirements, and placing a pod changes one node. So the results of the plugins are kept, and
-computed again only for nodes that have changed (ratings.py).
+Pods from one template have the same requirements, and placing a pod changes one node. So plugin results are cached, and
+recomputed only for nodes that have changed (ratings.py).
 
-    group    nodes with the same scores before normalization and the same results of trackers: {(results…): buckets}
+    group    nodes with the same scores before normalization and the same tracker results: {(results…): buckets}
     bucket   the nodes of a group with the same sum of the other scores: {sum: bucket}
 
-The best nodes are those in the highest bucket of the best group. Without preferences and spread constraints there is one group.
+The best nodes are those in the highest bucket of the best group. Without preferences and spread constraints there is
+one group.
 
-For example, two equal pods want 1 CPU each. The nodes a and b have 4 free CPUs, c has none:
+For example, two equivalent pods request 1 CPU each. The nodes a and b have 4 free CPUs, c has none:
 
-    first pod    look       a: 187, b: 187, c: rejected    groups {(): {187: a b}}, rejections {"Insufficient cpu": 1}
+    first pod    scan       a: 187, b: 187, c: rejected    groups {(): {187: a b}}, rejections {"Insufficient cpu": 1}
                             a and b are equally good; b is chosen at random
-    second pod   catch_up   b: 181                        groups {(): {187: a, 181: b}}
-                            a is chosen; only b, which has changed, was rated again
+    second pod   catch_up   b: 181                         groups {(): {187: a, 181: b}}
+                            a is chosen; only b, which has changed, was scored again
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from apiserver.scheduler.framework import Code, Status, Tracker
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.ratings import Ratings
 
 Group = tuple[Hashable, ...]
@@ -57,7 +58,7 @@ class Bucket(dict[str, int]):
 Buckets = dict[int, Bucket]
 
 NOT_NAMED = Status(Code.UNRESOLVABLE, "node(s) didn't satisfy plugin(s) [NodeAffinity]", "NodeAffinity")
-"""The status of the other nodes for a pod that names its nodes."""
+"""The status of all other nodes, for a pod whose node affinity lists its nodes by name."""
 
 
 def size_of(buckets: Buckets) -> int:
@@ -65,26 +66,41 @@ def size_of(buckets: Buckets) -> int:
 
 
 class Candidates:
-    """groups: the nodes that pass the filters of plugins with `sign`. rejections: the number of other nodes, by status.
+    """The feasible nodes of one equivalence class, grouped by score. Call `scan` once, before anything else.
 
-    pod: any pod of the class. ratings: of the nodes for this pod. beside: for nodes with nominated pods, the last result: the
-    node, these pods, and why the class does not fit beside them, or None. only: the names of the nodes that the pod can run on,
-    if it names them; as these are few, preferences that depend on other nodes are left out. `look` has to be called once, before
-    anything else.
+    Args:
+        profile: The plugins.
+        pod: Any pod of the class.
+        cache: The nodes.
+        ratings: The per-node results for this pod.
+        only: The nodes that the pod lists by name, if any. As these are few, preferences that depend on other nodes are
+            skipped.
+
+    Attributes:
+        groups: The nodes that pass the filters of cacheable plugins (those with `sign`).
+        rejections: The number of other nodes, by status.
+        with_nominated: The last result for each node with nominated pods: the node, those pods, and the rejection or
+            None.
     """
 
     def __init__(
-        self, profile: Profile, pod: PodInfo, cache: Cache, ratings: Ratings, *, only: Iterable[str] | None = None
+        self,
+        profile: SchedulingProfile,
+        pod: PodInfo,
+        cache: Cache,
+        ratings: Ratings,
+        *,
+        only: Iterable[str] | None = None,
     ) -> None:
         self.groups: dict[Group, Buckets] = {}
         self.rejections: Counter[Status] = Counter()
-        self.beside: dict[str, tuple[NodeInfo, list[PodInfo], Status | None]] = {}
+        self.with_nominated: dict[str, tuple[NodeInfo, list[PodInfo], Status | None]] = {}
         self._profile = profile
         self._cache = cache
         self._ratings = ratings
-        self._answers: dict[str, Status | tuple[Group, int]] = {}
+        self._results: dict[str, Status | tuple[Group, int]] = {}
         tracked = [
-            (name, call_plugin(name, method, pod, cache.topology_keys)) for name, method in profile.signed["track"]
+            (name, call_plugin(name, method, pod, cache.topology_keys)) for name, method in profile.cached["track"]
         ]
         self._position = cache.position
         self._only = only
@@ -99,21 +115,24 @@ class Candidates:
         ]
 
     def copy_for(self, pod: PodInfo) -> Candidates | None:
-        """A copy for an equal pod of another owner, if neither owner has pods on nodes; None if a tracker cannot be copied."""
+        """Copies the results for an equivalent pod of another owner. Neither owner may have assigned pods.
+
+        Returns None if a tracker cannot be copied.
+        """
         trackers: list[tuple[str, Any]] = [*self._trackers]
         if not all(hasattr(tracker, "copy_for") for _, tracker in trackers):
             return None
-        twin = Candidates(self._profile, pod, self._cache, self._ratings)
-        twin.groups = {
+        clone = Candidates(self._profile, pod, self._cache, self._ratings)
+        clone.groups = {
             group: {score: Bucket(bucket.names) for score, bucket in buckets.items()}
             for group, buckets in self.groups.items()
         }
-        twin.rejections, twin._answers = self.rejections.copy(), self._answers.copy()
-        twin._use([(name, call_plugin(name, tracker.copy_for, pod)) for name, tracker in trackers])
-        return twin
+        clone.rejections, clone._results = self.rejections.copy(), self._results.copy()
+        clone._use([(name, call_plugin(name, tracker.copy_for, pod)) for name, tracker in trackers])
+        return clone
 
-    def look(self) -> Iterator[None]:
-        """Looks at all nodes, in steps. If the cache changes between two steps, `catch_up` is needed afterwards."""
+    def scan(self) -> Iterator[None]:
+        """Evaluates all nodes, yielding after each. If the cache changes meanwhile, call `catch_up` afterwards."""
         nodes = self._cache.nodes.copy()
         for node in nodes.values() if self._trackers else ():
             for name, tracker in self._trackers:
@@ -122,10 +141,10 @@ class Candidates:
         for node_name in nodes if self._only is None else self._only:
             self._place(node_name)
             yield
-        if self._only is not None and len(self._answers) < len(nodes):
-            self.rejections[NOT_NAMED] = len(nodes) - len(self._answers)
+        if self._only is not None and len(self._results) < len(nodes):
+            self.rejections[NOT_NAMED] = len(nodes) - len(self._results)
 
-    # ---- changes of nodes ----
+    # ---- node changes ----
 
     @property
     def is_outdated(self) -> bool:
@@ -160,42 +179,42 @@ class Candidates:
 
     def _place(self, node_name: str) -> None:
         """Puts the node into its bucket, or among the rejections."""
-        answer, known = self._ask(node_name), self._answers.get(node_name)
-        if answer == known:
+        result, known = self._evaluate(node_name), self._results.get(node_name)
+        if result == known:
             return
         if known is not None:
             self._remove(node_name, known)
-        if answer is None:
+        if result is None:
             return
-        self._answers[node_name] = answer
-        if isinstance(answer, Status):
-            self.rejections[answer] += 1
+        self._results[node_name] = result
+        if isinstance(result, Status):
+            self.rejections[result] += 1
             return
-        group, score = answer
+        group, score = result
         buckets = self.groups.setdefault(group, {})
         if score not in buckets:
             buckets[score] = Bucket()
         buckets[score].add(node_name)
 
-    def _ask(self, node_name: str) -> Status | tuple[Group, int] | None:
-        """Why the node is excluded, or its group and score; None if it does not exist."""
+    def _evaluate(self, node_name: str) -> Status | tuple[Group, int] | None:
+        """Returns the node's rejection, or its group and score. Returns None if the node does not exist."""
         node = self._cache.nodes.get(node_name)
         if node is None:
             return None
         rating = self._ratings.rate(node)
         if isinstance(rating, Status) or not self._trackers:
             return rating
-        parts = [call_plugin(name, tracker.group, node_name) for name, tracker in self._trackers]
-        return (*rating[0], *parts), rating[1]
+        values = [call_plugin(name, tracker.group, node_name) for name, tracker in self._trackers]
+        return (*rating[0], *values), rating[1]
 
-    def _remove(self, node_name: str, answer: Status | tuple[Group, int]) -> None:
-        del self._answers[node_name]
-        if isinstance(answer, Status):
-            self.rejections[answer] -= 1
-            if not self.rejections[answer]:
-                del self.rejections[answer]
+    def _remove(self, node_name: str, result: Status | tuple[Group, int]) -> None:
+        del self._results[node_name]
+        if isinstance(result, Status):
+            self.rejections[result] -= 1
+            if not self.rejections[result]:
+                del self.rejections[result]
             return
-        group, score = answer
+        group, score = result
         buckets = self.groups[group]
         buckets[score].remove(node_name)
         if not buckets[score]:
@@ -228,18 +247,18 @@ class Candidates:
         return None
 
     def rate_groups(self, groups: Mapping[Group, Buckets]) -> dict[Group, int]:
-        """The sum of the normalized scores of each group. What is equal for all groups is left out: it decides nothing."""
+        """Sums the normalized scores of each group. Scores that are equal for all groups are omitted."""
         totals = dict.fromkeys(groups, 0)
         if len(groups) > 1:
-            for index, parts in enumerate(zip(*groups, strict=True)):
-                if parts.count(parts[0]) < len(parts):
-                    _, scores = self._score_parts(index, groups)
+            for index, values in enumerate(zip(*groups, strict=True)):
+                if values.count(values[0]) < len(values):
+                    _, scores = self._score_column(index, groups)
                     for group in totals if scores else ():
                         totals[group] += scores[group[index]]
         return totals
 
-    def _score_parts(self, index: int, groups: Mapping[Group, Buckets]) -> tuple[str, dict[Hashable, int]]:
-        """The plugin whose results are at this index of the groups, and its weighted scores for them; {}: all are equal."""
+    def _score_column(self, index: int, groups: Mapping[Group, Buckets]) -> tuple[str, dict[Hashable, int]]:
+        """Returns the plugin at this index of the group keys, and its weighted scores ({} if all are equal)."""
         normalized = self._ratings.normalized
         if index < len(normalized):
             name = normalized[index]
@@ -254,23 +273,23 @@ class Candidates:
                 sizes[group[index]] = sizes.get(group[index], 0) + size_of(buckets)
             scores = call_plugin(name, tracker.score, sizes)
         weight = self._profile.weights[name]
-        return name, {part: check_score(name, part, score) * weight for part, score in scores.items()}
+        return name, {value: check_score(name, value, score) * weight for value, score in scores.items()}
 
     def explain(self, node_names: Iterable[str], groups: Mapping[Group, Buckets]) -> dict[str, dict[str, int]]:
         """The weighted scores of these nodes, by plugin. All of the nodes have to fit."""
         count = len(self._ratings.normalized) + len(self._trackers)
-        of_parts = [self._score_parts(index, groups) for index in range(count)]
+        by_plugin = [self._score_column(index, groups) for index in range(count)]
         found = {}
         for node_name in node_names:
-            answer = self._answers[node_name]
-            assert not isinstance(answer, Status), "the node fits"
-            parts = zip(of_parts, answer[0], strict=True)
-            found[node_name] = {name: scores[part] for (name, scores), part in parts if scores}
+            result = self._results[node_name]
+            assert not isinstance(result, Status), "the node fits"
+            values = zip(by_plugin, result[0], strict=True)
+            found[node_name] = {name: scores[value] for (name, scores), value in values if scores}
             found[node_name].update(self._ratings.explain(self._cache.nodes[node_name]))
         return found
 
     def check(self, node: NodeInfo) -> Status | None:
-        """Checks a changed copy of a node. Returns why pods of this class would not fit on it; None if they would."""
+        """Filters a modified copy of a node. Returns the rejection, or None if pods of this class would fit."""
         status = self._ratings.rejection(node)
         for _, name, tracker in self._filtering if status is None else ():
             self._replace(name, tracker, node)
@@ -293,5 +312,5 @@ class Candidates:
 
     def rejection(self, node_name: str) -> Status | None:
         """Why the node is excluded; None if it fits."""
-        answer = self._answers.get(node_name, NOT_NAMED)
-        return answer if isinstance(answer, Status) else self._group_rejection(answer[0])
+        result = self._results.get(node_name, NOT_NAMED)
+        return result if isinstance(result, Status) else self._group_rejection(result[0])

@@ -1,4 +1,4 @@
-"""Writes what the scheduler decides about ResourceClaims: their allocation, and for which pods they are reserved."""
+"""Writes the scheduler's decisions to ResourceClaims: `status.allocation` and `status.reservedFor`."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from apiserver.scheduler.pod_info import PodInfo
 from kvcluster.timing.clock import Clock
 
 ATTEMPTS = 5
-"""How often a write is tried if other clients change the claim at the same time."""
+"""The maximum number of attempts of a write that conflicts."""
 
 
 class BindingError(Exception):
-    """A claim cannot be used any more as the scheduler has decided."""
+    """A ResourceClaim has changed, so the scheduler's decision no longer holds."""
 
 
 class ClaimWriter:
-    """All methods raise StatusError if the server rejects a request."""
+    """Writes ResourceClaims. All methods raise StatusError if the server rejects a request."""
 
     def __init__(self, client: Client, clock: Clock) -> None:
         self._client = client
@@ -54,7 +54,7 @@ class ClaimWriter:
             return await self._client.update_status(CLAIMS, {**claim, "status": status})
 
         if is_reserved_for(claim, pod.pod):
-            claim = await self._read(claim)  # nothing may be left to write, so no conflict would show a change
+            claim = await self._read(claim)  # without a write, no conflict would reveal a change
         return await self._retry(claim, write)
 
     async def _read(self, claim: Object) -> Object:
@@ -68,7 +68,7 @@ class ClaimWriter:
         return await self._client.update(CLAIMS, _with_finalizers(claim, [*finalizers, CLAIM_PROTECTION]))
 
     async def release(self, claim: Object, pod: PodInfo) -> None:
-        """The claim is not reserved for this pod any more."""
+        """Removes the pod from the claim's `reservedFor`."""
         metadata = claim["metadata"]
         removed = {"reservedFor": [{"$patch": "delete", "uid": pod.key.uid}]}
         patch = {"metadata": {"uid": metadata["uid"]}, "status": removed}
@@ -84,7 +84,7 @@ class ClaimWriter:
         await self._client.update_status(CLAIMS, {**claim, "status": rest})
 
     async def note_extended(self, claim: Object, mappings: list[Object], pod: PodInfo) -> None:
-        """Notes in the pod which claim has the devices for its extended resources."""
+        """Records in the pod's status which ResourceClaim backs its extended resources."""
         noted = {"resourceClaimName": claim["metadata"]["name"], "requestMappings": mappings}
         patch = {"status": {"extendedResourceClaimStatus": noted}}
         await self._client.patch_status("pods", pod.key.name, patch, pod.key.namespace)
@@ -93,7 +93,7 @@ class ClaimWriter:
         return await self._client.create(CLAIMS, claim)
 
     async def delete(self, claim: Object) -> None:
-        """Deletes a claim of this scheduler, which may still have devices."""
+        """Deletes a ResourceClaim that this scheduler created, even if it is still allocated."""
 
         async def write(claim: Object) -> Object:
             rest = [each for each in claim["metadata"].get("finalizers") or () if each != CLAIM_PROTECTION]
@@ -118,7 +118,7 @@ def _with_finalizers(claim: Object, finalizers: list[str]) -> Object:
 
 
 def binding_problem(claim: Object) -> str | None:
-    """What has failed while drivers prepared the devices of an allocated claim; "" if all are ready, None if some are not yet."""
+    """Checks the binding conditions of an allocated claim. Returns the failure, "" if all are met, or None if pending."""
     devices = {_device_id(each): each for each in (claim.get("status") or {}).get("devices") or ()}
     for result in claim_devices(claim):
         wanted = result.get("bindingConditions")

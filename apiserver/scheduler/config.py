@@ -1,4 +1,4 @@
-"""The scheduler's configuration: a part of KubeSchedulerConfiguration, checked completely before anything starts.
+"""The scheduler's configuration: a subset of KubeSchedulerConfiguration, fully validated before startup.
 
     apiVersion: kubescheduler.config.k8s.io/v1
     kind: KubeSchedulerConfiguration
@@ -22,7 +22,7 @@
             args: {scoringStrategy: {type: MostAllocated}}   # those of kube-scheduler
 
 `plugins` may also name single extension points, such as `score: {disabled: [{name: ImageLocality}]}`. A plugin that is enabled
-for one point is used for all points that it implements. The fields WITHOUT_EFFECT are ignored; any other field is an error.
+for one point is used for all points that it implements. The fields in IGNORED_FIELDS are ignored; any other field is an error.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import (
     PluginError,
-    Profile,
+    SchedulingProfile,
     WeightedPlugin,
     create_plugin,
     load_plugin,
@@ -52,43 +52,59 @@ POINT_NAMES = {
     "postFilter": "post_filter", "preScore": "pre_score", "score": "score", "reserve": "reserve", "permit": "permit",
     "preBind": "pre_bind", "bind": "bind", "postBind": "post_bind",
 }  # fmt: skip
-WITHOUT_EFFECT = ("parallelism", "percentageOfNodesToScore", "leaderElection", "clientConnection")
+IGNORED_FIELDS = ("parallelism", "percentageOfNodesToScore", "leaderElection", "clientConnection")
 """Settings of kube-scheduler that do not affect its decisions, or that are command-line flags of this scheduler."""
 
 
 class ProfileConfig(NamedTuple):
-    """The plugins of one profile. Pods name it in `spec.schedulerName`."""
+    """The plugins of one scheduling profile. Pods select a profile with `spec.schedulerName`.
+
+    Attributes:
+        name: The scheduler name.
+        enabled: Additional plugins, as (name, weight). A weight of None keeps the plugin's default.
+        disabled: The names of default plugins to disable, or "*" for all.
+        args: The keyword arguments of plugins, by plugin name.
+        left_out: Plugins to disable at single extension points, as (extension point, plugin name or "*").
+    """
 
     name: str = "default-scheduler"
-    # Further plugins: (name, weight); None: the plugin's own weight.
     enabled: tuple[tuple[str, int | None], ...] = ()
-    # Names of default plugins that are not used, or "*".
     disabled: tuple[str, ...] = ()
-    # Keyword arguments, by the name of the plugin.
     args: Mapping[str, dict[str, Any]] = MappingProxyType({})
-    # (extension point, plugin name or "*"): single extension points for which a plugin is not used.
     left_out: tuple[tuple[str, str], ...] = ()
 
 
 class SchedulerConfig(NamedTuple):
-    """The configuration of a scheduler. Times are in seconds."""
+    """The configuration of a scheduler. Use it to add plugins, profiles or extenders.
+
+    Attributes:
+        profiles: The scheduling profiles.
+        initial_backoff_s: The backoff after a pod's first failed attempt, in seconds. It doubles with each attempt.
+        max_backoff_s: The maximum backoff, in seconds.
+        max_unschedulable_s: Seconds after which an unschedulable pod is retried even without a cluster event.
+        seed: Seeds the random choice among nodes with equal scores.
+        plugins: Additional plugins for every profile: objects, classes, `WeightedPlugin`s or strings. A string is the
+            name of a built-in plugin or "package.module:Class", optionally followed by "=weight". When the scheduler of
+            a fake cluster restarts, objects are reused and classes are instantiated again.
+        extenders: The scheduler extenders.
+        max_bindings: The maximum number of concurrent bindings.
+        plugin_limit_s: Seconds that a method of a third-party plugin may block the scheduler before its pod is
+            requeued.
+
+    Example:
+
+        config = SchedulerConfig(profiles=(ProfileConfig(disabled=("ImageLocality",)),), plugins=["TaintToleration=1"])
+        check_config(config)
+    """
 
     profiles: tuple[ProfileConfig, ...] = (ProfileConfig(),)
-    # How long a pod waits after its first failed attempt. The time doubles with each attempt, up to max_backoff_s.
     initial_backoff_s: float = 1.0
     max_backoff_s: float = 10.0
-    # After this time, a pod that fits nowhere is tried again, even if no event could have helped it.
     max_unschedulable_s: float = 300.0
-    # Determines which one of several equally good nodes is chosen.
     seed: int = 0
-    # Further plugins of every profile: objects, classes, WeightedPlugin(object or class, weight), or texts. A text is the name of
-    # a built-in plugin or "package.module:Class", and may end with "=weight". When the scheduler of a test cluster is restarted,
-    # an object is used again, and a class is called again.
     plugins: Sequence[Plugin | type[Plugin] | WeightedPlugin | str] = ()
     extenders: tuple[ExtenderConfig, ...] = ()
-    # Limit of the pods that are bound at the same time; further pods wait.
     max_bindings: int = 64
-    # How long a method of a third-party plugin may block the scheduler, before its pod is put back.
     plugin_limit_s: float = 5.0
 
     def __repr__(self) -> str:
@@ -131,7 +147,17 @@ def _parse_profile(where: str, value: Any) -> ProfileConfig:
 
 
 def parse_config(document: Any) -> SchedulerConfig:
-    """Reads a decoded configuration file. Raises PluginError with the path of the wrong field."""
+    """Parses a KubeSchedulerConfiguration.
+
+    Args:
+        document: The configuration file, decoded from YAML or JSON.
+
+    Returns:
+        The configuration. Its plugins are not loaded yet; `check_config` does that.
+
+    Raises:
+        PluginError: A field is unknown or invalid. The message has its path.
+    """
     known = (
         "apiVersion",
         "kind",
@@ -139,7 +165,7 @@ def parse_config(document: Any) -> SchedulerConfig:
         "extenders",
         "podInitialBackoffSeconds",
         "podMaxBackoffSeconds",
-        *WITHOUT_EFFECT,
+        *IGNORED_FIELDS,
     )
     config = check_fields("scheduler configuration", document, known)
     if config.get("kind") != "KubeSchedulerConfiguration":
@@ -165,7 +191,15 @@ def parse_config(document: Any) -> SchedulerConfig:
 
 
 def check_config(config: SchedulerConfig) -> None:
-    """Raises TypeError for another type, and PluginError if one of the plugins cannot be created."""
+    """Validates a configuration by creating all of its plugins. Use it to fail before a cluster starts.
+
+    Args:
+        config: The configuration to validate.
+
+    Raises:
+        TypeError: It is not a `SchedulerConfig` with `ProfileConfig`s.
+        PluginError: A plugin is unknown or cannot be created.
+    """
     if not isinstance(config, SchedulerConfig) or not all(isinstance(each, ProfileConfig) for each in config.profiles):
         text = "a scheduler needs a SchedulerConfig with ProfileConfigs, which parse_config makes of a dict"
         raise TypeError(f"{text}; this is {config!r}")
@@ -174,7 +208,7 @@ def check_config(config: SchedulerConfig) -> None:
 
 def build_profiles(
     config: SchedulerConfig, client: Client | None, clock: TimerClock | None = None
-) -> dict[str, Profile]:
+) -> dict[str, SchedulingProfile]:
     """The profiles by name, with their plugins. Without a client they cannot bind pods.
 
     Raises PluginError for an unknown plugin, or one that cannot be created.
@@ -201,7 +235,7 @@ def _arguments(config: ProfileConfig, extenders: Iterable[ExtenderConfig]) -> di
 
 
 def _create_extender(config: ExtenderConfig) -> WeightedPlugin:
-    from apiserver.scheduler.plugins.extender import Extender  # here, because few schedulers need aiohttp
+    from apiserver.scheduler.plugins.extender import Extender  # lazy: aiohttp is slow to load
 
     try:
         return WeightedPlugin(Extender(config), config.weight)
@@ -215,7 +249,7 @@ def _snake_case(name: str) -> str:
 
 def _build_profile(
     config: ProfileConfig, whole: SchedulerConfig, defaults: Callable[[ProfileConfig], list[WeightedPlugin]]
-) -> Profile:
+) -> SchedulingProfile:
     try:
         known = {entry.plugin.name: entry for entry in defaults(config)}
     except PluginError as cause:
@@ -242,4 +276,4 @@ def _build_profile(
     for created in map(create, (*enabled, *whole.plugins)):
         plugins[name_of(created.plugin)] = created
     extenders = map(_create_extender, whole.extenders)
-    return Profile([*extenders, *plugins.values()], name=config.name, left_out=config.left_out)
+    return SchedulingProfile([*extenders, *plugins.values()], name=config.name, left_out=config.left_out)

@@ -1,8 +1,9 @@
-"""One scheduling decision: chooses the node of a pod. Synchronous, without I/O.
+"""The scheduling cycle: filters and scores nodes, and selects one for a pod. It is synchronous and does no I/O.
 
-Filters exclude nodes, scores compare the others, and one of the best nodes is chosen at random, as in kube-scheduler. Plugins
-with `sign` are called only for nodes that have changed since the last equal pod (candidates.py). So every decision considers all
-nodes, while kube-scheduler considers a part of them (percentageOfNodesToScore). scheduler.py assumes and binds the pod.
+One of the best nodes is chosen at random, as in kube-scheduler. Cacheable plugins (those with `sign`) run only for
+nodes that have changed since the last equivalent pod (candidates.py). So every cycle considers all nodes, while
+kube-scheduler samples them (percentageOfNodesToScore). scheduler.py assumes and binds the pod. Upstream:
+pkg/scheduler/schedule_one.go.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.candidates import Candidates, Group
 from apiserver.scheduler.framework import CycleState, Status
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_to_status import Nomination, Rejections
+from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.ratings import Ratings
 from apiserver.scheduler.uncached_plugins import (
     Filters,
@@ -40,26 +41,26 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 MANY_COMPARISONS = 50_000
-"""Beyond this number, the rules of a pod are compared with the nodes in steps."""
+"""Above this number of rules times nodes, the nodes are evaluated in steps that yield to the event loop."""
 MAX_NAMED = 10
 """A pod that names more nodes than this is treated like one that names none."""
 MAX_CLASSES = 64
-"""The number of classes of equal pods whose candidates are kept; the least recently used one is dropped first."""
+"""The size of the LRU cache of equivalence classes."""
 
 
-class Decision(NamedTuple):
+class ScheduleResult(NamedTuple):
     """The chosen node; or None, with the reason and the plugins that rejected the pod."""
 
     node_name: str | None
     state: CycleState
     reason: str = ""
     rejected_by: tuple[str, ...] = ()
-    # A plugin had an error, so the pod is tried again after a back-off, not after an event.
+    # A plugin failed, so the pod is retried after a backoff instead of after an event.
     failed: bool = False
     nomination: Nomination = Nomination()
-    # Equal for pods that fit on the same nodes; None: unlike any other pod.
+    # Equal for pods that fit on the same nodes. None if the pod has no equivalents.
     alike: Hashable = None
-    # The events after which to try again, if a plugin has named some for this pod.
+    # The events that cause a retry, if a plugin named some for this pod.
     queueing_hints: tuple[str, ...] = ()
 
 
@@ -84,7 +85,7 @@ def _with_pods(node: NodeInfo, pods: Iterable[PodInfo]) -> NodeInfo:
     return full
 
 
-def _look_at(
+def _filter_node(
     state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates, node: NodeInfo
 ) -> Status | None:
     """Why the pod does not fit on a node, which may be a changed copy; None if it does."""
@@ -92,7 +93,7 @@ def _look_at(
 
 
 class ClassKey(NamedTuple):
-    """Equal for pods that no plugin distinguishes. needs: equal for pods that share their Ratings."""
+    """Identifies an equivalence class: pods that no plugin distinguishes. Pods with equal `needs` share their Ratings."""
 
     needs: Hashable
     others: Hashable
@@ -105,47 +106,49 @@ def _remember(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
         known.popitem(last=False)
 
 
-class Decider:
-    """Decides for the pods of one profile. pick(n): a number below n, for nodes with equal scores."""
+class SchedulingCycle:
+    """Selects nodes for the pods of one profile. `pick(n)` returns a number below n, to break ties."""
 
-    def __init__(self, profile: Profile, cache: Cache, pick: Callable[[int], int]) -> None:
+    def __init__(self, profile: SchedulingProfile, cache: Cache, pick: Callable[[int], int]) -> None:
         self._profile = profile
         self._cache = cache
         self._pick = pick
         self._classes: OrderedDict[Hashable, Candidates] = OrderedDict()
         self._ratings: OrderedDict[Hashable, Ratings] = OrderedDict()
-        rating = {name for point in ("filter", "score") for name, _ in profile.signed[point]}
-        self._signs_of_needs = [(name, sign) for name, sign in profile.signed["sign"] if name in rating]
-        self._other_signs = [(name, sign) for name, sign in profile.signed["sign"] if name not in rating]
+        rating = {name for point in ("filter", "score") for name, _ in profile.cached[point]}
+        self._signs_of_needs = [(name, sign) for name, sign in profile.cached["sign"] if name in rating]
+        self._other_signs = [(name, sign) for name, sign in profile.cached["sign"] if name not in rating]
 
     def prepare(self, pod: PodInfo) -> Iterator[None]:
-        """Finds the candidates of a pod with very many rules in steps, between which other tasks can run. `decide` uses them."""
+        """Precomputes the candidates of a pod with very many rules for `decide`, yielding so that other tasks can run."""
         rules = _count_rules(pod) + sum(call_plugin(name, rules, pod) for name, rules in self._profile.points["rules"])
         if rules * len(self._cache.nodes) < MANY_COMPARISONS or _names_nodes(pod) is not None:
             return
         key = self._class_of(pod)
         if key not in self._classes:
             found = self._new_candidates(pod, key)
-            yield from found.look()
+            yield from found.scan()
             self._classes[key] = found
 
-    def decide(self, pod: PodInfo) -> Decision:
+    def decide(self, pod: PodInfo) -> ScheduleResult:
         """Chooses a node for the pod. Never raises."""
         try:
             gate = self._profile.gate(pod)  # checked again, because the plugin may have failed before
             if not gate.ok:
-                return Decision(None, {}, gate.reason, (gate.plugin,), queueing_hints=gate.queueing_hints)
+                return ScheduleResult(None, {}, gate.reason, (gate.plugin,), queueing_hints=gate.queueing_hints)
             return self._decide(pod)
         except PluginFailure as failure:
-            return Decision(None, {}, str(failure), failed=True)
+            return ScheduleResult(None, {}, str(failure), failed=True)
         except Exception as cause:  # such as a result of a plugin that is not hashable
             log.exception("pod %s", pod.name)
-            return Decision(None, {}, f"{type(cause).__name__}: {cause}", failed=True)
+            return ScheduleResult(None, {}, f"{type(cause).__name__}: {cause}", failed=True)
 
-    def _decide(self, pod: PodInfo) -> Decision:
+    def _decide(self, pod: PodInfo) -> ScheduleResult:
         nodes = self._cache.nodes
         if not nodes:
-            return Decision(None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), alike=())
+            return ScheduleResult(
+                None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), alike=()
+            )
         state: CycleState = {}
         filters, rejection = prepare_filters(self._profile, state, pod, nodes)
         if rejection is not None:
@@ -156,15 +159,15 @@ class Decider:
             return self._reject(state, pod, rejections, is_alone=bool(filters))
         nominated = self._cache.nominated_node(pod.key)
         if nominated and any(nominated in bucket for buckets in groups.values() for bucket in buckets.values()):
-            return Decision(nominated, state)
+            return ScheduleResult(nominated, state)
         totals = candidates.rate_groups(groups)
-        if self._profile.free["score"]:
-            return Decision(self._best_of_all(state, pod, groups, totals), state)
-        return Decision(self._best(groups, totals), state)
+        if self._profile.uncached["score"]:
+            return ScheduleResult(self._best_of_all(state, pod, groups, totals), state)
+        return ScheduleResult(self._best(groups, totals), state)
 
-    def _rejected_everywhere(self, pod: PodInfo, rejection: Status) -> Rejections:
+    def _rejected_everywhere(self, pod: PodInfo, rejection: Status) -> NodeToStatus:
         cache = self._cache
-        return Rejections(
+        return NodeToStatus(
             nodes=cache.nodes,
             counts={rejection: len(cache.nodes)},
             find=lambda name: rejection,
@@ -178,24 +181,24 @@ class Decider:
     def _search(
         self, state: CycleState, pod: PodInfo, filters: Filters
     ) -> tuple[Candidates, Groups, dict[str, Status]]:
-        """Finds the nodes that fit, and the status of those that only the plugins without `sign` or nominated pods exclude."""
+        """Finds the feasible nodes, and the status of those that only uncached plugins or nominated pods exclude."""
         candidates = self._candidates(pod)
-        groups, statuses = candidates.fitting(), self._spare_nominated(state, pod, filters, candidates)
+        groups, statuses = candidates.fitting(), self._filter_with_nominated(state, pod, filters, candidates)
         if statuses:
             groups = without(groups, statuses)
         return candidates, filter_nodes(filters, state, pod, self._cache.nodes, groups, statuses), statuses
 
     def _rejections(
         self, state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates, statuses: dict[str, Status]
-    ) -> Rejections:
+    ) -> NodeToStatus:
         """Why the pod fits on no node."""
 
         def check(node: NodeInfo) -> Status | None:
-            look = partial(_look_at, state, pod, filters, candidates)
-            status, others = look(node), self._nominated_beside(pod, node.name)
-            return look(_with_pods(node, others)) if status is None and others else status
+            filter_node = partial(_filter_node, state, pod, filters, candidates)
+            status, others = filter_node(node), self._other_nominated_pods(pod, node.name)
+            return filter_node(_with_pods(node, others)) if status is None and others else status
 
-        return Rejections(
+        return NodeToStatus(
             nodes=self._cache.nodes,
             counts=candidates.count_rejections() + Counter(statuses.values()),
             find=lambda name: statuses.get(name) or candidates.rejection(name),
@@ -214,7 +217,7 @@ class Decider:
         state: CycleState = {}
         filters, _ = prepare_filters(self._profile, state, pod, self._cache.nodes)
         candidates, groups, _ = self._search(state, pod, filters)
-        free = self._profile.free["score"]
+        free = self._profile.uncached["score"]
         others = [
             name
             for buckets in groups.values()
@@ -244,7 +247,7 @@ class Decider:
         names = _names_nodes(pod)
         if names is not None:  # a pod of a DaemonSet, which equals no other pod
             ratings = Ratings(self._profile, pod, self._cache)
-            return self._look(Candidates(self._profile, pod, self._cache, ratings, only=names))
+            return self._scan(Candidates(self._profile, pod, self._cache, ratings, only=names))
         for name, method in self._profile.points["stale_nodes"]:
             for node_name in call_plugin(name, method):
                 self._cache.renew_node(node_name)
@@ -253,14 +256,16 @@ class Decider:
     def _candidates_of(self, key: ClassKey, pod: PodInfo) -> Candidates:
         found = self._classes.pop(key, None)  # stored again below, unless a plugin fails
         if found is None or not found.catch_up():
-            found = self._copy_equal(key, pod) or self._look(self._new_candidates(pod, key))
+            found = self._copy_equal(key, pod) or self._scan(self._new_candidates(pod, key))
         _remember(self._classes, key, found)
-        while next(iter(self._classes.values())).is_outdated:  # they know each node, but will not be used again
+        while next(iter(self._classes.values())).is_outdated:  # these hold an entry per node, and cannot be reused
             self._classes.popitem(last=False)
         return found
 
     def _copy_equal(self, key: ClassKey, pod: PodInfo) -> Candidates | None:
-        """Saves looking at every node for the first pod of an owner, such as a new ReplicaSet; None: that is necessary."""
+        """Copies the candidates for the first pod of an owner, such as a new ReplicaSet. Returns None if a scan is
+        needed.
+        """
         if not pod.owner or self._cache.has_pods_of(pod.owner):
             return None
         equal = pod.with_new_owner()
@@ -274,13 +279,13 @@ class Decider:
         _remember(self._ratings, key.needs, ratings)
         return Candidates(self._profile, pod, self._cache, ratings)
 
-    def _look(self, candidates: Candidates) -> Candidates:
-        for _ in candidates.look():
+    def _scan(self, candidates: Candidates) -> Candidates:
+        for _ in candidates.scan():
             pass
         return candidates
 
     def _class_of(self, pod: PodInfo) -> ClassKey:
-        """A value that is equal for pods that no plugin distinguishes. Labels matter only if some pod selects others by them."""
+        """Returns the pod's equivalence class. A label matters only if some pod selects others by it."""
         self._cache.selected_labels.update(dict.fromkeys(pod.selects))
         self._cache.topology_keys.update(dict.fromkeys(term.topology_key for term in pod.terms))
         selected = self._cache.selected_labels
@@ -291,7 +296,7 @@ class Decider:
 
     # ---- the result ----
 
-    def _spare_nominated(
+    def _filter_with_nominated(
         self, state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates
     ) -> dict[str, Status]:
         """The nodes where the pod would not fit together with the pods that are nominated for them."""
@@ -299,46 +304,48 @@ class Decider:
         is_lasting = candidates.is_local and not filters  # a result for a node is valid until the node changes
         for node_name in self._cache.nominated:
             node = self._cache.nodes.get(node_name)
-            others = self._nominated_beside(pod, node_name)
+            others = self._other_nominated_pods(pod, node_name)
             if node is None or not others or candidates.rejection(node_name) is not None:
                 continue
-            known = candidates.beside.get(node_name)
+            known = candidates.with_nominated.get(node_name)
             if known is None or not is_lasting or known[0] is not node or known[1] != others:
-                status = _look_at(state, pod, filters, candidates, _with_pods(node, others))
-                known = candidates.beside[node_name] = node, others, status
+                status = _filter_node(state, pod, filters, candidates, _with_pods(node, others))
+                known = candidates.with_nominated[node_name] = node, others, status
             if known[2] is not None:
                 statuses[node_name] = known[2]
         return statuses
 
-    def _nominated_beside(self, pod: PodInfo, node_name: str) -> list[PodInfo]:
+    def _other_nominated_pods(self, pod: PodInfo, node_name: str) -> list[PodInfo]:
         """The other pods that are nominated for the node and have at least this pod's priority."""
         nominated = self._cache.nominated.get(node_name, {}).values()
         return [other for other in nominated if other.priority >= pod.priority and other.key != pod.key]
 
-    def _reject(self, state: CycleState, pod: PodInfo, rejections: Rejections, *, is_alone: bool) -> Decision:
-        """Calls the `post_filter` methods. is_alone: equal pods may fit although this one does not."""
-        nomination, texts = self._nominate(state, pod, rejections)
+    def _reject(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus, *, is_alone: bool) -> ScheduleResult:
+        """Runs PostFilter and builds the failed result. `is_alone` means that equivalent pods may still fit."""
+        nomination, reasons = self._nominate(state, pod, rejections)
         plugins = [status.plugin for status in rejections.counts]
         in_order = tuple(name for name in self._profile.weights if name in plugins)
         is_alone = is_alone or bool(nomination.node_name) or _names_nodes(pod) is not None
         alike = None if is_alone else (self._profile.name, self._class_of(pod))
-        reason = f"{rejections.message} {', '.join(texts)}".rstrip()
+        reason = f"{rejections.message} {', '.join(reasons)}".rstrip()
         queueing_hints = rejections.everywhere.queueing_hints if rejections.everywhere is not None else ()
-        return Decision(
+        return ScheduleResult(
             None, state, reason, in_order, nomination=nomination, alike=alike, queueing_hints=queueing_hints
         )
 
-    def _nominate(self, state: CycleState, pod: PodInfo, rejections: Rejections) -> tuple[Nomination, list[str]]:
-        """Calls the `post_filter` methods until one names a node. Returns its answer, and what the plugins say if none helps."""
-        nomination, texts = Nomination(), []
+    def _nominate(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> tuple[Nomination, list[str]]:
+        """Runs PostFilter plugins until one nominates a node. Returns the nomination, and the plugins' reasons if none
+        does.
+        """
+        nomination, reasons = Nomination(), []
         for name, method in self._profile.points["post_filter"]:
             nomination = call_plugin(name, method, state, pod, rejections) or Nomination()
             if nomination.node_name and not nomination.reason:
                 return nomination, []
-            texts += [nomination.reason] if nomination.reason else []
+            reasons += [nomination.reason] if nomination.reason else []
             if nomination.node_name or nomination.is_last:
                 break
-        return nomination, texts
+        return nomination, reasons
 
     def _best(self, groups: Groups, totals: dict[Group, int]) -> str:
         """Picks one of the nodes with the highest score. They are the highest buckets of some groups."""
@@ -353,7 +360,7 @@ class Decider:
         return equal[-1].names[index]
 
     def _best_of_all(self, state: CycleState, pod: PodInfo, groups: Groups, totals: dict[Group, int]) -> str:
-        """Does the same if there are plugins without `sign`, which score every node."""
+        """Picks one of the best nodes when uncached plugins have to score every node."""
         scores = {
             node: totals[group] + score
             for group, buckets in groups.items()

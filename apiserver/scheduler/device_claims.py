@@ -1,4 +1,4 @@
-"""The devices of the cluster and the claims for them, as the plugins of all profiles see them.
+"""The assume cache for DRA: the cluster's devices and ResourceClaims, shared by the plugins of all profiles.
 
 An allocation counts as soon as it is decided, as a pod does in cache.py:
 
@@ -37,15 +37,20 @@ def _without_devices(uid: str) -> Object:
 
 
 def _rank(device_class: Object) -> tuple[str, list[int]]:
-    """The greatest one provides an extended resource that several classes name: the newest, then the first by name."""
+    """Ranks DeviceClasses that name the same extended resource. The newest wins, then the first by name."""
     metadata = device_class["metadata"]
     return metadata.get("creationTimestamp") or "", [-ord(letter) for letter in metadata["name"]]
 
 
 class DeviceClaims:
-    """inventory, in_use: for the allocator in devices/. resources: by extended resource, the DeviceClass that provides it.
+    """Tracks devices and ResourceClaims, including allocations that are not written yet.
 
-    revision: grows when something changes that may concern every node. Changes that concern a single node are in `stale_nodes`.
+    Attributes:
+        inventory: The existing devices, for the allocator in devices/.
+        in_use: The allocated devices, for the allocator.
+        resources: The DeviceClass that provides each extended resource.
+        revision: Increments on changes that may affect every node. `stale_nodes` reports those that affect single
+            nodes.
     """
 
     def __init__(self) -> None:
@@ -60,7 +65,7 @@ class DeviceClaims:
         self._stale: dict[str, None] = {}
 
     def follow(self, informers: InformerFactory) -> None:
-        """Keeps up with the objects of these informers. Further calls change nothing."""
+        """Registers handlers with these informers. It is idempotent."""
         if self._informers:
             return
         self._informers = {each: informers.informer(each) for each in (CLAIMS, SLICES, CLASSES, RULES, "nodes")}
@@ -72,7 +77,7 @@ class DeviceClaims:
     # ---- reading ----
 
     def find(self, key: str) -> Object | None:
-        """The newest known version of a claim. Allocations that are not written yet are not in it. key: "namespace/name"."""
+        """Returns the latest known version of the claim "namespace/name", without in-flight allocations."""
         claim = self._informers[CLAIMS].store.find(key)
         return claim if claim is None else self._written.get(claim["metadata"]["uid"], claim)
 
@@ -93,19 +98,21 @@ class DeviceClaims:
         return claim["metadata"]["uid"] in self._in_flight
 
     def stale_nodes(self) -> list[str]:
-        """The nodes for which other devices are free than at the last call."""
+        """Returns the nodes whose free devices have changed since the last call."""
         names, self._stale = list(self._stale), {}
         return names
 
     # ---- allocations of this scheduler ----
 
     def assume(self, claim: Object) -> None:
-        """Uses the devices of a claim whose allocation is decided. claim: with this allocation."""
+        """Marks the devices in a claim's allocation as in use, before the allocation is written."""
         self._in_flight[claim["metadata"]["uid"]] = claim
         self._use(claim)
 
     def confirm(self, uid: str, written: Object) -> None:
-        """The claim assumed with this uid is written. written: as the server returned it; a new claim has another uid."""
+        """Confirms the claim assumed under `uid`. `written` is the server's response; a new claim has another UID
+        there.
+        """
         self._in_flight.pop(uid, None)
         is_new, current = uid != written["metadata"]["uid"], self.find(key_of(written))
         if is_new:
@@ -153,7 +160,7 @@ class DeviceClaims:
             self._renew(devices or {})
 
     def _renew(self, devices: Object) -> None:
-        """Notes which nodes may reach the pools of these devices."""
+        """Invalidates the nodes that may reach the pools of these devices."""
         for driver, pool in {(result["driver"], result["pool"]): None for result in devices.get("results") or ()}:
             self._renew_pool(driver, pool)
 

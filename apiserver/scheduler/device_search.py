@@ -1,4 +1,4 @@
-"""Looks for the devices of one pod, or of pods that equal it, on one node after the other."""
+"""The DRA state of one scheduling cycle: searches each node for the devices of a pod or its equivalents."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable
 
 from apiserver.client import Object
 from apiserver.scheduler.device_claims import DeviceClaims, allocation_of
-from apiserver.scheduler.devices import DeviceChoice, DeviceNeeds, Rejection, allocate, explain
+from apiserver.scheduler.devices import DeviceChoice, DeviceNeeds, DeviceRejection, allocate, explain
 from apiserver.scheduler.extended_resources import ExtendedRequests, extended_claim, extended_requests
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
@@ -16,16 +16,17 @@ IN_MEMORY = "<extended-resources>"
 
 
 class DeviceSearch:
-    """claims: of the pod, in its order. left_over: the claim for extended resources of an earlier attempt that has failed.
+    """The device search of one pod.
 
-    scores: by node, how good the alternatives are that the requests get there.
-
-    For the chosen node, only for this pod:
-
-    decided   the claims that get devices now, with `status.allocation`; the last one may be a new one for extended resources
-    mappings  for `status.extendedResourceClaimStatus` of the pod; []: there is no new claim
-    extended  the new claim once it is created, and before that None
-    written   the claims as the API server has returned them, by uid
+    Attributes:
+        claims: The pod's ResourceClaims, in its order.
+        left_over: The extended resource claim of an earlier, failed attempt.
+        scores: By node, how preferred the subrequests are that can be allocated there.
+        decided: The claims being allocated on the chosen node, with `status.allocation`. The last may be a new extended
+            resource claim.
+        mappings: For the pod's `status.extendedResourceClaimStatus`. Empty if there is no new claim.
+        extended: The new extended resource claim, once it is created.
+        written: The claims as the API server returned them, by UID.
     """
 
     def __init__(self, pod: PodInfo, claims: list[Object], devices: DeviceClaims) -> None:
@@ -43,7 +44,7 @@ class DeviceSearch:
         self._needs: dict[tuple[str, ...], tuple[DeviceNeeds, ExtendedRequests]] = {}
 
     def check_claims(self) -> None:
-        """Raises AllocationError if no node can have the devices, for example because a DeviceClass does not exist."""
+        """Raises DeviceAllocationError if no node can have the devices, for example because a DeviceClass does not exist."""
         self._needs_for(NOTHING)
 
     def sign(self) -> tuple[Hashable, ...]:
@@ -52,8 +53,8 @@ class DeviceSearch:
         needs, _ = self._needs_for(tuple(self._classes))
         return needs.key, self.left_over is None, *selectors
 
-    def look(self, node: NodeInfo) -> DeviceChoice | Rejection | None:
-        """None: the pod needs no further devices on this node. Raises AllocationError."""
+    def try_allocate(self, node: NodeInfo) -> DeviceChoice | DeviceRejection | None:
+        """Tries to allocate on a node. Returns None if the pod needs no further devices there. Raises DeviceAllocationError."""
         needs, extended = self._needs_for(self._missing(node))
         if not self._open and not extended.requests:
             return None
@@ -63,12 +64,12 @@ class DeviceSearch:
         return found
 
     def explain(self, node: NodeInfo) -> list[str]:
-        """Lines for people: what the requests find on the node."""
+        """Returns human-readable lines about what each request finds on the node."""
         needs, _ = self._needs_for(self._missing(node))
         return explain(needs, node, self._devices.inventory, self._devices.in_use)
 
     def decide(self, node: NodeInfo, found: DeviceChoice, new_uid: Callable[[], str]) -> None:
-        """Gives the pod the devices that `look` has found on this node."""
+        """Gives the pod the devices that `try_allocate` has found on this node."""
         _, extended = self._needs_for(self._missing(node))
         claims = list(self._open)
         self.mappings = extended.mappings
@@ -80,7 +81,7 @@ class DeviceSearch:
         ]
 
     def latest(self) -> list[Object]:
-        """The claims of the pod, as far as they are written with what was decided."""
+        """Returns the pod's claims, in their written versions where these exist."""
         return [self.written.get(claim["metadata"]["uid"], claim) for claim in self.claims]
 
     def _missing(self, node: NodeInfo) -> tuple[str, ...]:
@@ -97,6 +98,6 @@ class DeviceSearch:
         return self._needs[missing]
 
     def _new_claim(self, extended: ExtendedRequests, uid: str) -> Object:
-        """The claim for extended resources with a name and uid until the server gives it others."""
+        """Builds the extended resource claim, with a placeholder name and UID."""
         claim = extended_claim(self.pod, extended.requests)
         return {**claim, "metadata": {**claim["metadata"], "name": IN_MEMORY, "uid": uid}}

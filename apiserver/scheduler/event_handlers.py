@@ -1,4 +1,7 @@
-"""Passes the changes of pods, nodes and other objects on to the scheduler's cache and queue."""
+"""The informer event handlers that update the scheduler's cache and queue.
+
+Upstream: pkg/scheduler/eventhandlers.go.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import Code, Status
 from apiserver.scheduler.permits import Permits
 from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of, scheduler_of
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.queue import SchedulingQueue
 from apiserver.scheduler.reports import Reporter
 
@@ -29,7 +32,7 @@ class EventHandlers:
         queue: SchedulingQueue,
         permits: Permits,
         reporter: Reporter,
-        profiles: Mapping[str, Profile],
+        profiles: Mapping[str, SchedulingProfile],
         wake: Callable[[], object],
     ) -> None:
         self._cache = cache
@@ -57,7 +60,7 @@ class EventHandlers:
         )
 
     def on_event(self, event: str) -> None:
-        """Called after each event that may help a pod that fits nowhere, such as "Node/Add"."""
+        """Handles a cluster event that may make a pod schedulable, such as "Node/Add"."""
         self._queue.on_event(event)
         self._wake()
 
@@ -101,7 +104,7 @@ class EventHandlers:
         self._queue.remove(key)
         self._cache.withdraw(key)
         self._reporter.forget(key)
-        self._permits.answer(key, Status(Code.UNSCHEDULABLE, "pod was deleted"))
+        self._permits.resolve(key, Status(Code.UNSCHEDULABLE, "pod was deleted"))
         self._cache.remove_pod(key)
         self.on_event("Pod/Delete")
 

@@ -1,4 +1,4 @@
-"""Deletes the victims of preemption gracefully. A condition DisruptionTarget and an event give the reason."""
+"""Gracefully deletes preemption victims, with a DisruptionTarget condition and an Event."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 async def evict(
     client: Client, recorder: EventRecorder, clock: Clock, victim: PodInfo, preemptor: PodInfo, node_name: str
 ) -> bool:
-    """Returns whether the victim goes, or is gone. Logs errors and does not raise them."""
+    """Returns whether the victim is terminating or gone. Errors are logged, not raised."""
     key = victim.key
     why = f"{preemptor.scheduler_name}: preempting to accommodate a higher priority pod"
     condition = build_condition(victim, "DisruptionTarget", "True", "PreemptionByScheduler", why, clock.now_s())

@@ -1,7 +1,7 @@
-"""Makes the claim for a pod's extended resources that a DeviceClass provides, such as `nvidia.com/gpu: 2`.
+"""Builds the ResourceClaim for extended resources that a DeviceClass provides, such as `nvidia.com/gpu: 2`.
 
-Each container gets a request of its own. An init container that ends before the others start uses their devices first. What such
-containers need beyond that is requested once for all of them, because they run one after the other.
+Each container gets its own request. An init container that exits before the others start reuses their devices. What
+init containers need beyond that is requested once for all of them, because they run sequentially.
 
 Source: Kubernetes, KEP-5004.
 """
@@ -16,8 +16,8 @@ from apiserver.objects.placement import EXTENDED_RESOURCE_CLAIM
 from apiserver.scheduler.pod_info import PodInfo
 
 
-class Container(NamedTuple):
-    """position: in the list of all containers, init containers first. is_short: whether it ends before the next one starts."""
+class PodContainer(NamedTuple):
+    """A container and its position, init containers first. `is_short` is set for init containers other than sidecars."""
 
     position: int
     body: Object
@@ -28,17 +28,17 @@ class Container(NamedTuple):
 
 
 class ExtendedRequests(NamedTuple):
-    """requests: of the claim. mappings: for `requestMappings` in the pod's `status.extendedResourceClaimStatus`."""
+    """The claim's requests, and the `requestMappings` for the pod's `status.extendedResourceClaimStatus`."""
 
     requests: list[Object]
     mappings: list[Object]
 
 
 def extended_requests(pod: PodInfo, classes: Mapping[str, str]) -> ExtendedRequests:
-    """classes: the DeviceClass of each resource that devices are requested for."""
+    """Builds the requests for the resources in `classes`, which maps each to its DeviceClass."""
     inits, mains = pod.spec.get("initContainers") or [], pod.spec["containers"]
     containers = [
-        Container(index, body, index < len(inits) and body.get("restartPolicy") != "Always")
+        PodContainer(index, body, index < len(inits) and body.get("restartPolicy") != "Always")
         for index, body in enumerate([*inits, *mains])
     ]
     found = ExtendedRequests([], [])
@@ -50,7 +50,7 @@ def extended_requests(pod: PodInfo, classes: Mapping[str, str]) -> ExtendedReque
     return found
 
 
-def _requests_for(resource: str, class_name: str, containers: Iterable[Container]) -> ExtendedRequests:
+def _requests_for(resource: str, class_name: str, containers: Iterable[PodContainer]) -> ExtendedRequests:
     wanted = [(each, int_value(each.amounts().get(resource) or 0)) for each in containers]
     lasting = {
         each.position: _request(each, resource, class_name, count)
@@ -80,17 +80,17 @@ def _requests_for(resource: str, class_name: str, containers: Iterable[Container
     )
 
 
-def _request(container: Container, resource: str, class_name: str, count: int) -> Object:
+def _request(container: PodContainer, resource: str, class_name: str, count: int) -> Object:
     name = f"container-{container.position}-request-{sorted(container.amounts()).index(resource)}"
     return {"name": name, "exactly": {"deviceClassName": class_name, "allocationMode": "ExactCount", "count": count}}
 
 
-def _mapping(container: Container, resource: str, request_name: str) -> Object:
+def _mapping(container: PodContainer, resource: str, request_name: str) -> Object:
     return {"containerName": container.body["name"], "resourceName": resource, "requestName": request_name}
 
 
 def extended_claim(pod: PodInfo, requests: list[Object]) -> Object:
-    """The claim as it is created: the server gives it a name."""
+    """Builds the ResourceClaim to create. The server generates its name."""
     owner = {"apiVersion": "v1", "kind": "Pod", "name": pod.key.name, "uid": pod.key.uid, "controller": True}
     metadata = {
         "namespace": pod.key.namespace,

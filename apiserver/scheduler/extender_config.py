@@ -1,4 +1,4 @@
-"""The settings of an extender (plugins/extender.py), as in KubeSchedulerConfiguration:
+"""The configuration of a scheduler extender (plugins/extender.py), as in KubeSchedulerConfiguration.
 
 extenders:
   - urlPrefix: https://extender.example.com/scheduler
@@ -31,26 +31,39 @@ _TLS_FIELDS = ("insecure", "caFile", "certFile", "keyFile")
 
 
 class ExtenderConfig(NamedTuple):
-    """One extender. `url` is the prefix of its requests, and a verb the last part of their URL; "": not supported."""
+    """A scheduler extender: an HTTP webhook that filters, scores, preempts or binds.
+
+    A verb is the last path segment of a request. An empty verb means that the extender does not support the call.
+
+    Attributes:
+        url: The URL prefix of all requests.
+        filter_verb: The verb for filtering nodes.
+        prioritize_verb: The verb for scoring nodes.
+        preempt_verb: The verb for choosing preemption victims.
+        bind_verb: The verb for binding pods.
+        weight: The factor of its scores.
+        timeout_s: The timeout of each request, in seconds.
+        sends_names: Sends only node names, because the extender caches the nodes (`nodeCacheCapable`).
+        resources: The extender is called only for pods that request one of these resources. If empty, for all pods.
+        ignored_resources: The resources that the scheduler itself does not count.
+        is_ignorable: Schedules pods without the extender if it does not respond.
+        is_insecure: Skips the verification of the server's certificate.
+        ca_file: The path of the CA bundle. Defaults to the system's CAs.
+        cert_file: The path of the client certificate, for mTLS.
+        key_file: The path of its private key.
+    """
 
     url: str
     filter_verb: str = ""
     prioritize_verb: str = ""
     preempt_verb: str = ""
     bind_verb: str = ""
-    # Of its scores.
     weight: int = 1
-    # Of each request.
     timeout_s: float = 5.0
-    # Requests contain only the names of nodes, because the extender has its own cache (nodeCacheCapable).
     sends_names: bool = False
-    # The extender is asked only about pods that request one of these resources; (): about all pods.
     resources: tuple[str, ...] = ()
-    # Resources that the scheduler itself does not count.
     ignored_resources: tuple[str, ...] = ()
-    # Pods are scheduled without the extender if it does not respond.
     is_ignorable: bool = False
-    # For https: accept any certificate; else only one of this CA ("": the CAs of this machine). Then the client's certificate.
     is_insecure: bool = False
     ca_file: str = ""
     cert_file: str = ""
@@ -68,7 +81,7 @@ def check_fields(where: str, value: Any, known: tuple[str, ...]) -> dict[str, An
 
 
 def parse_extender(where: str, value: Any) -> ExtenderConfig:
-    """Raises PluginError with the path of the wrong field."""
+    """Parses one entry of `extenders`. Raises PluginError with the path of the invalid field."""
     given = check_fields(where, value, _FIELDS)
     url = given.get("urlPrefix")
     if not isinstance(url, str) or not url.startswith(("http://", "https://")):

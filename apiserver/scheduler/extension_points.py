@@ -1,4 +1,4 @@
-"""The extension points of the scheduling framework, as one Protocol each (upstream: the plugin interfaces of kube-scheduler).
+"""The extension points of the scheduling framework, one Protocol each (upstream: kube-scheduler's plugin interfaces).
 
 A plugin needs no base class. If it inherits from the protocols that it implements, type checkers verify each of its methods.
 Methods get their arguments by position.
@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from apiserver.client import InformerFactory
 from apiserver.scheduler.framework import CycleState, Status, Tracker
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_to_status import Candidate, Nomination, Rejections
+from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
 from apiserver.scheduler.pod_info import PodInfo
 
 
@@ -131,10 +131,10 @@ class FilterPlugin(NamedPlugin, Protocol):
 
 
 class PostFilterPlugin(NamedPlugin, Protocol):
-    """Makes room for a pod that fits on no node, as DefaultPreemption does."""
+    """Tries to make an unschedulable pod schedulable, as DefaultPreemption does."""
 
     @abstractmethod
-    def post_filter(self, state: CycleState, pod: PodInfo, rejections: Rejections, /) -> Nomination | None:
+    def post_filter(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus, /) -> Nomination | None:
         """Looks for a node on which the pod could run in a later attempt.
 
         Args:
@@ -157,7 +157,7 @@ class PreemptPlugin(NamedPlugin, Protocol):
         """Chooses among the candidates that `post_filter` has found.
 
         Args:
-            pod: The pod that needs room.
+            pod: The preemptor.
             candidates: The possible nodes, each with its victims.
 
         Returns:

@@ -1,4 +1,4 @@
-"""The scheduling framework: what the methods of plugins are given, and what they return.
+"""The scheduling framework: the statuses and cycle state that plugins exchange with the scheduler.
 
     pre_enqueue ──▶ queue (sort_key) ──▶ pre_filter ─▶ filter ─▶ (post_filter) ─▶ pre_score ─▶ score ─▶ normalize_scores
         ──▶ reserve ─▶ permit ──▶ [binding, while the next pod is scheduled:] pre_bind ─▶ bind ─▶ post_bind
@@ -24,7 +24,7 @@ CycleState = dict[str, Any]
 
 
 class Code(IntEnum):
-    """The result of a plugin. UNRESOLVABLE: unschedulable, even if other pods were deleted."""
+    """The code of a `Status`. UNRESOLVABLE is upstream's UnschedulableAndUnresolvable: preemption cannot help."""
 
     SUCCESS = 0
     ERROR = 1
@@ -35,19 +35,25 @@ class Code(IntEnum):
 
 
 class Status(NamedTuple):
-    """What a method of a plugin returns."""
+    """The result of a plugin method.
+
+    Return `SUCCESS` or `SKIP`, or build one with `unschedulable`, `unresolvable`, `wait`, `allow` or `error`.
+
+    Attributes:
+        code: The outcome.
+        reason: Appears in the pod's condition and events.
+        plugin: The plugin's name. The scheduler sets it.
+        timeout_s: For WAIT, how many seconds the pod may wait.
+        allows: The pods waiting in `permit` that may be bound now.
+        queueing_hints: For a rejection in `pre_enqueue` or `pre_filter`, the events that cause a retry, instead of the
+            plugin's `events`. One may name an object: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
+    """
 
     code: Code
-    # Shown in the pod's events.
     reason: str = ""
-    # Set by the scheduler.
     plugin: str = ""
-    # For WAIT: how long the pod is held.
     timeout_s: float = 0.0
-    # Pods held by `permit` that may be bound now.
     allows: tuple[PodKey, ...] = ()
-    # For a rejection of `pre_enqueue` or `pre_filter`: the events after which the pod is tried again, instead of the plugin's. They
-    # may name an object: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
     queueing_hints: tuple[str, ...] = ()
 
     @property
@@ -60,10 +66,12 @@ class Status(NamedTuple):
 
 
 class Tracker(Protocol):
-    """Keeps statistics about the pods of all nodes, for one class of equal pods.
+    """Keeps statistics about the pods on all nodes, for one equivalence class of pods. A `TrackPlugin` returns it.
 
-    Nodes for which `group` returns equal values get the same results from `filter` and `score`. filters: whether `filter` can
-    reject a node.
+    Nodes for which `group` returns equal values get the same results from `filter` and `score`.
+
+    Attributes:
+        filters: Whether `filter` can reject a node.
     """
 
     filters: bool
@@ -82,7 +90,14 @@ class Tracker(Protocol):
     def filter(self, group: Any) -> Status: ...
 
     def score(self, groups: Mapping[Any, int]) -> dict[Any, int]:
-        """groups: the number of nodes that fit, by group. Returns a score from 0 to 100 for each group; {}: all are equal."""
+        """Scores the groups of feasible nodes.
+
+        Args:
+            groups: The number of feasible nodes, by group.
+
+        Returns:
+            A score from 0 to 100 for each group, or {} if all are equal.
+        """
 
 
 SUCCESS = Status(Code.SUCCESS)

@@ -1,4 +1,4 @@
-"""A node, its pods (including assumed ones), and the sum of their requests.
+"""NodeInfo: a node, its pods (including assumed ones), and the sum of their requests.
 
 A NodeInfo in the cache never changes, so plugins may keep it: the cache replaces it with a changed copy.
 """
@@ -33,7 +33,6 @@ class NodeInfo:
     )  # fmt: skip
 
     def __init__(self, node: dict[str, Any], before: NodeInfo | None = None) -> None:
-        """before: what is known about the node. The new object begins with the same pods."""
         metadata = node["metadata"]
         spec = node.get("spec") or {}
         status = node.get("status") or {}

@@ -1,4 +1,4 @@
-"""The arguments and results of `post_filter` methods: why a pod fits on no node, and which pods could be deleted for it."""
+"""The inputs and results of PostFilter: the filter status of each node, preemption candidates and nominations."""
 
 from __future__ import annotations
 
@@ -13,9 +13,12 @@ from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 
 class Candidate(NamedTuple):
-    """A node where the pod fits once the victims are deleted. victims: the most important first.
+    """A preemption candidate: a node where the pod fits once the victims are deleted.
 
-    violations: the number of victims whose disruption budgets allow no disruption.
+    Attributes:
+        node_name: The node's name.
+        victims: The pods to delete, the most important first.
+        violations: The number of victims whose deletion violates a PodDisruptionBudget.
     """
 
     node_name: str
@@ -24,10 +27,14 @@ class Candidate(NamedTuple):
 
 
 class Nomination(NamedTuple):
-    """node_name: the node where the pod fits once the victims are deleted; None: there is none.
+    """The result of `post_filter` (upstream: PostFilterResult).
 
-    reason: is added to the message about the pod. candidates: the nodes among which this one was chosen. is_last: no other
-    plugin is asked.
+    Attributes:
+        node_name: The node where the pod fits once the victims are deleted, or None.
+        victims: The pods that the scheduler deletes.
+        reason: Appended to the message in the pod's condition.
+        candidates: The candidates from which this node was chosen.
+        is_last: Skips the remaining PostFilter plugins.
     """
 
     node_name: str | None = None
@@ -38,25 +45,30 @@ class Nomination(NamedTuple):
 
 
 @dataclass(eq=False, kw_only=True, slots=True)
-class Rejections(Mapping[str, Status]):
-    """Why a pod fits on no node: the status of each node, by name."""
+class NodeToStatus(Mapping[str, Status]):
+    """Why a pod is unschedulable: a mapping from each node's name to its filter status. `post_filter` receives it.
+
+    Attributes:
+        nodes: All nodes, by name.
+        counts: The number of nodes with each status.
+        find: Returns the status of a node, or None if there is no such node.
+        check: Runs the filters on a modified copy of a node. Returns the rejection, or None if the pod fits.
+        lowest_priority: The lowest priority of any assigned pod.
+        nominated: The node for which the pod is already nominated, or "".
+        expected: The nominated pods of each node.
+        everywhere: The status with which `pre_filter` rejected all nodes, or None.
+        alike: Equal for pods with the same statuses. None if these depend on more than each node and its nominated
+            pods.
+    """
 
     nodes: Mapping[str, NodeInfo]
-    # The number of nodes with each status.
     counts: Mapping[Status, int]
-    # The status of a node; None if there is no such node.
     find: Callable[[str], Status | None]
-    # Why the pod does not fit on a changed copy of a node; None if it does.
     check: Callable[[NodeInfo], Status | None]
-    # Of the pods that have a node.
     lowest_priority: int
-    # The node for which the pod is already nominated, or "".
     nominated: str
-    # The pods that are nominated for each node.
     expected: Mapping[str, Mapping[PodKey, PodInfo]]
-    # Why a `pre_filter` method rejects the pod on all nodes, or None.
     everywhere: Status | None = None
-    # Equal for pods with the same rejections; None if these depend on more than each node and the pods expected there.
     alike: Hashable = None
 
     def __getitem__(self, node_name: str) -> Status:
@@ -80,7 +92,7 @@ class Rejections(Mapping[str, Status]):
 
 
 def fit_message(total: int, counts: Mapping[Status, int]) -> str:
-    """ "0/3 nodes are available: 1 Insufficient cpu, 2 node(s) were unschedulable." """
+    """Formats a message such as "0/3 nodes are available: 1 Insufficient cpu, 2 node(s) were unschedulable"."""
     reasons: Counter[str] = Counter()
     for status, count in counts.items():
         for reason in filter(None, status.reason.split("\n")):

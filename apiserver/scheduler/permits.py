@@ -1,4 +1,4 @@
-"""Pods that a permit plugin holds: they have a node, and wait to be allowed to use it."""
+"""Waiting pods: those that a Permit plugin holds on their node until they are allowed or rejected."""
 
 from __future__ import annotations
 
@@ -10,38 +10,38 @@ from apiserver.scheduler.pod_info import PodKey
 
 
 class Permits:
-    """The held pods, and the answers for them. `key in permits`: whether the pod is held."""
+    """The waiting pods and their pending results. `key in permits` says whether a pod is waiting."""
 
     def __init__(self, clock: TimerClock) -> None:
         self._clock = clock
-        self._answers: dict[PodKey, asyncio.Future[Status]] = {}
+        self._results: dict[PodKey, asyncio.Future[Status]] = {}
 
     def __contains__(self, key: PodKey) -> bool:
-        return key in self._answers
+        return key in self._results
 
     def hold(self, key: PodKey) -> None:
         """Holds a pod from now on, until `wait` has returned."""
-        self._answers[key] = asyncio.get_running_loop().create_future()
+        self._results[key] = asyncio.get_running_loop().create_future()
 
     async def wait(self, key: PodKey, held: Status) -> Status:
-        """Returns the answer for a pod, or a rejection after `held.timeout_s` seconds; 0: no limit. held: the plugin's status."""
-        answer = self._answers[key]
+        """Waits for the pod's result, or rejects it after `held.timeout_s` seconds (0 means no limit)."""
+        result = self._results[key]
         timer = (
-            self._clock.call_later(held.timeout_s, self._reject_late, answer, held.plugin) if held.timeout_s else None
+            self._clock.call_later(held.timeout_s, self._reject_late, result, held.plugin) if held.timeout_s else None
         )
         try:
-            return await answer
+            return await result
         finally:
             if timer is not None:
                 timer.cancel()
-            del self._answers[key]
+            del self._results[key]
 
-    def _reject_late(self, answer: asyncio.Future[Status], plugin: str) -> None:
-        if not answer.done():
-            answer.set_result(Status(Code.UNSCHEDULABLE, "timed out waiting for a permit", plugin))
+    def _reject_late(self, result: asyncio.Future[Status], plugin: str) -> None:
+        if not result.done():
+            result.set_result(Status(Code.UNSCHEDULABLE, "timed out waiting for a permit", plugin))
 
-    def answer(self, key: PodKey, status: Status) -> None:
-        """Ends the wait of a pod. Does nothing for a pod that is not held, or has an answer."""
-        answer = self._answers.get(key)
-        if answer is not None and not answer.done():
-            answer.set_result(status)
+    def resolve(self, key: PodKey, status: Status) -> None:
+        """Allows or rejects a waiting pod. Does nothing if the pod is not waiting or already has a result."""
+        result = self._results.get(key)
+        if result is not None and not result.done():
+            result.set_result(status)

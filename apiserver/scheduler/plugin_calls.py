@@ -1,4 +1,4 @@
-"""Calls methods of plugins, and turns their failures into errors that name the plugin."""
+"""Calls plugin methods, and turns their failures into errors that name the plugin."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ BINDING_LIMIT_S = 600.0
 
 
 class PluginFailure(Exception):
-    """A plugin returned ERROR or an invalid score, or raised an exception. This ends the decision."""
+    """A plugin returned ERROR or an invalid score, or raised an exception. This aborts the scheduling cycle."""
 
 
 def running(point: str, name: str) -> str:
-    """How kube-scheduler begins the error of a plugin. `prepare` does what is part of its filters.
+    """Returns kube-scheduler's prefix for a plugin error. `prepare` counts as a filter.
 
-    Source of the texts: Kubernetes pkg/scheduler/framework/runtime/framework.go.
+    Source of the messages: Kubernetes pkg/scheduler/framework/runtime/framework.go.
     """
     if point in ("filter", "prepare"):
         return f'running "{name}" filter plugin'

@@ -1,4 +1,4 @@
-"""The fields of a pod that the scheduler uses, parsed once."""
+"""PodInfo: the fields of a pod that the scheduler uses, parsed once."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import controller_of, is_finished
 from apiserver.objects.meta import label_selector_of
-from apiserver.objects.placement import claim_of, host_ports, reserved_requests
+from apiserver.objects.placement import host_ports, pvc_name_of, reserved_requests
 from apiserver.scheduler.affinity_terms import AffinityTerm, affinity_terms
 
 
@@ -51,8 +51,8 @@ def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> t
 
 
 def _claims(name: str, spec: dict[str, Any]) -> tuple[str, ...]:
-    """The names of the claims of a pod's volumes, including those of ephemeral volumes."""
-    return tuple(filter(None, (claim_of(volume, name) for volume in spec.get("volumes") or ())))
+    """The names of a pod's PVCs, including those of ephemeral volumes."""
+    return tuple(filter(None, (pvc_name_of(volume, name) for volume in spec.get("volumes") or ())))
 
 
 class PodInfo:
@@ -86,7 +86,7 @@ class PodInfo:
     )  # fmt: skip
 
     def __init__(self, pod: dict[str, Any], equal: PodInfo | None = None) -> None:
-        """equal: the same pod with another node, which spares parsing the rest again."""
+        # `equal` is the same pod with another node. Its parsed fields are reused.
         metadata, spec = pod["metadata"], pod.get("spec") or {}
         self.pod = pod
         self.spec: dict[str, Any] = spec
@@ -129,15 +129,15 @@ class PodInfo:
 
     def with_new_owner(self) -> PodInfo:
         """The same pod with an owner that has no other pods."""
-        twin = PodInfo(self.pod, self)
-        twin.owner = NEW_OWNER
-        return twin
+        clone = PodInfo(self.pod, self)
+        clone.owner = NEW_OWNER
+        return clone
 
     def on_node(self, node_name: str, labels: Mapping[str, str] = MappingProxyType({})) -> PodInfo:
-        """The same pod with this node. labels: those that it gets there."""
-        twin = PodInfo({**self.pod, "spec": {**self.spec, "nodeName": node_name}}, self)
-        twin.labels = {**self.labels, **labels}
-        return twin
+        """Returns the same pod on this node, with the `labels` that it gets there."""
+        clone = PodInfo({**self.pod, "spec": {**self.spec, "nodeName": node_name}}, self)
+        clone.labels = {**self.labels, **labels}
+        return clone
 
     def without_node(self) -> PodInfo:
         spec = {name: value for name, value in self.spec.items() if name != "nodeName"}
@@ -150,10 +150,10 @@ class PodInfo:
         same = same and self.pod["metadata"].get("ownerReferences") == metadata.get("ownerReferences")
         if not same or self.is_terminating != bool(metadata.get("deletionTimestamp")) or is_finished(pod):
             return False
-        if metadata.get("generation", 1) > 1 and reserved_requests(pod) != self.requests:  # a resize goes on
+        if metadata.get("generation", 1) > 1 and reserved_requests(pod) != self.requests:  # a resize is in progress
             return False
         self.pod = pod
-        self.spec, self.labels = pod["spec"], metadata.get("labels") or {}  # equal, but so the old version is freed
+        self.spec, self.labels = pod["spec"], metadata.get("labels") or {}  # equal, but this frees the old version
         return True
 
     @property
@@ -163,7 +163,7 @@ class PodInfo:
 
     @property
     def start_time(self) -> str:
-        """status.startTime; for a pod that has not started, a text that is later than any time."""
+        """The pod's `status.startTime`. For a pod that has not started, a string that sorts after any time."""
         return (self.pod.get("status") or {}).get("startTime") or "9999"
 
     @property

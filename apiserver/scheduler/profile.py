@@ -1,4 +1,4 @@
-"""A profile: the name of a scheduler, and the plugins that it uses.
+"""Scheduling profiles: loads plugins, and sorts their methods by extension point.
 
 A third-party plugin is given as an object or a class; or as "package.module:Class" (or "…:Class=weight") on the command line or
 in the configuration, which may have `args` for the class.
@@ -36,11 +36,14 @@ class WeightedPlugin(NamedTuple):
     weight: int = 1
 
 
-class Profile:
-    """points: for each extension point, (plugin name, method) in the order of the plugins.
+class SchedulingProfile:
+    """A scheduler name and its plugins. `left_out` disables plugins at single points: (extension point, name or "*").
 
-    signed, free: the same for the plugins with and without `sign`. is_built_in: whether there are no third-party plugins.
-    left_out: (extension point, plugin name or "*"): for which points plugins are not used.
+    Attributes:
+        points: For each extension point, (plugin name, method) in plugin order.
+        cached: The same for the plugins with `sign`, whose results are cached.
+        uncached: The same for the other plugins.
+        is_built_in: Whether there are no third-party plugins.
     """
 
     def __init__(
@@ -53,8 +56,8 @@ class Profile:
         self._left_out = list(left_out)
         self.name = name
         self.plugins = list(plugins)
-        self.signed: Points = {point: [] for point in METHODS}
-        self.free: Points = {point: [] for point in METHODS}
+        self.cached: Points = {point: [] for point in METHODS}
+        self.uncached: Points = {point: [] for point in METHODS}
         self.points: Points = {point: [] for point in METHODS}
         self.weights: dict[str, int] = {}
         self.normalizers: dict[str, Callable[..., None]] = {}
@@ -81,7 +84,7 @@ class Profile:
             if not self.uses(name, point):
                 continue
             self.points[point].append((name, method))
-            (self.signed if "sign" in methods else self.free)[point].append((name, method))
+            (self.cached if "sign" in methods else self.uncached)[point].append((name, method))
         if "normalize_scores" in methods:
             self.normalizers[name] = methods["normalize_scores"]
 
@@ -131,13 +134,13 @@ def name_of(plugin: object) -> str:
     name = getattr(plugin, "name", None)
     if not isinstance(name, str) or not name:
         raise PluginError(
-            f"{plugin!r} is not a scheduler plugin: expected an object with a `name`, its class, or a text"
+            f"{plugin!r} is not a scheduler plugin: expected an object with a `name`, its class, or a string"
         )
     return name
 
 
 def create_plugin(given: Any) -> WeightedPlugin:
-    """given: a plugin, its class (called without arguments), or a WeightedPlugin with one of these. Raises PluginError."""
+    """Instantiates a plugin that is given as an object, a class or a WeightedPlugin. Raises PluginError."""
     plugin, weight = given if isinstance(given, WeightedPlugin) else (given, 1)
     if isinstance(plugin, type):
         try:

@@ -1,21 +1,21 @@
-"""The queue of pods that need a node.
+"""The scheduling queue: active, backoff, unschedulable and gated pods (upstream: pkg/scheduler/backend/queue).
 
                   add ──▶ gated (pre_enqueue rejected; asked again when the pod is updated, or after an event that it has named)
                    │
                    ▼               pop                        unschedulable
                 active ───────────────────────▶ in flight ──────────────────────▶ waiting, with equal pods
                    ▲                                │ error                           │ an event that can help,
-                   │  back-off over                 ▼                                 │ or max_unschedulable_s over
-                   └────────────────────────── back-off ◀─────────────────────────────┘
+                   │  backoff over                  ▼                                 │ or max_unschedulable_s over
+                   └─────────────────────────── backoff ◀─────────────────────────────┘
 
 `active` is a heap, ordered by the profile's sort key. A pod that does not fit anywhere waits for an event that may change this
-(`events` of the plugins that rejected it), and then for its back-off: 1 s, doubling up to 10 s. After an error, only the errors in
-a row count for the back-off, so that a pod that has waited long is not delayed by it. Events that happen while the pod is in
-flight count too, so that none is missed. An event is a text such as "Node/Add"; one about a certain object ends with a space and
+(`events` of the plugins that rejected it), and then for its backoff: 1 s, doubling up to 10 s. After an error, only the errors in
+a row count for the backoff, so that a pod that has waited long is not delayed by it. Events that happen while the pod is in
+flight count too, so that none is missed. An event is a string such as "Node/Add"; one about a single object ends with a space and
 its key: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
 
-If a pod does not fit, equal pods do not fit either. So equal pods wait together, and only one of them, the scout, is tried after
-an event; the next one is tried when the scout has a node. No operation looks at all pods.
+If a pod does not fit, equivalent pods do not fit either. So they wait together, and only one of them, the probe, is retried after
+an event; the next one follows when the probe has a node. No operation looks at all pods.
 
 The queue has no tasks: `next_due_s()` tells the scheduler when to call `pop` again.
 """
@@ -29,15 +29,15 @@ from itertools import islice
 from typing import Any
 
 from apiserver.scheduler.pod_info import PodInfo, PodKey
-from kvcluster.timing.clock import Clock, back_off_s
+from kvcluster.timing.clock import Clock, backoff_s
 
 ANY_EVENT = "*"
 REPORT_EVERY_S = 10.0
-"""How often a new reason is reported for one of many equal pods that fit nowhere."""
+"""How often a new reason is reported for one of many equivalent unschedulable pods."""
 
 
 def _kind(event: str) -> str:
-    """The event without the name of the object. It still differs from an event about no certain object."""
+    """The event without its object key. It still differs from an event that names no object."""
     return event.partition(" ")[0] + " " if " " in event else event
 
 
@@ -55,10 +55,13 @@ def _discard(index: dict[str, dict[Any, None]], event: str, key: Hashable) -> No
 
 
 class QueuedPod:
-    """A pod and its history. alike: a value that is equal for pods that fit on the same nodes.
+    """A pod and its scheduling history (upstream: QueuedPodInfo).
 
-    rejections, errors: how often it fitted nowhere, and how many attempts in a row have failed since. opened_by: the events after
-    which a gated pod is asked again.
+    Attributes:
+        alike: Equal for pods that fit on the same nodes.
+        rejections: How often the pod was unschedulable.
+        errors: The number of consecutive errors since the last rejection.
+        opened_by: The events after which a gated pod is checked again.
     """
 
     __slots__ = ("info", "added_s", "parked_s", "attempts", "rejections", "errors", "due_s", "alike", "opened_by")
@@ -73,24 +76,27 @@ class QueuedPod:
         self.opened_by: Collection[str] = ()
 
 
-class Waiting:
-    """Equal pods that fit nowhere. queueing_hints: the events after which one is tried. scout: the pod that is being tried.
+class UnschedulableGroup:
+    """Equivalent pods that are unschedulable.
 
-    reported_s: when a new reason was last reported for one of them.
+    Attributes:
+        queueing_hints: The events after which one of them is retried.
+        probe: The pod that is being retried.
+        reported_s: When a new reason was last reported for one of them.
     """
 
-    __slots__ = ("pods", "queueing_hints", "tried_s", "scout", "reported_s")
+    __slots__ = ("pods", "queueing_hints", "tried_s", "probe", "reported_s")
 
     def __init__(self) -> None:
         self.pods: dict[PodKey, QueuedPod] = {}
         self.queueing_hints: Collection[str] = ()
         self.tried_s = 0.0
-        self.scout: PodKey | None = None
+        self.probe: PodKey | None = None
         self.reported_s = -REPORT_EVERY_S
 
 
 class SchedulingQueue:
-    """The pods without a node, in the states above.
+    """The pending pods: active, in flight, backing off, unschedulable or gated.
 
     sort_key(info, added_s)  the order of `active`
     gate(info)               None, or the events after which to ask again if a pre_enqueue method rejects the pod
@@ -119,7 +125,7 @@ class SchedulingQueue:
         self._active_keys: dict[PodKey, int] = {}
         self._backoff: list[tuple[float, int, PodKey]] = []
         self._backoff_keys: dict[PodKey, int] = {}
-        self._waiting: OrderedDict[Hashable, Waiting] = OrderedDict()  # by tried_s
+        self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # by tried_s
         self._helped: dict[str, dict[Hashable, None]] = {}  # event → the keys in _waiting that it may help
         self._gated: dict[PodKey, QueuedPod] = {}
         self._opened: dict[str, dict[PodKey, None]] = {}  # event → the gated pods that are asked again after it
@@ -180,7 +186,7 @@ class SchedulingQueue:
             self._admit(queued)
         elif spec_changed and key in self._in_flight:
             self._in_flight[key] = -1
-        elif spec_changed and key in self._waiting.get(queued.alike, Waiting()).pods:
+        elif spec_changed and key in self._waiting.get(queued.alike, UnschedulableGroup()).pods:
             self._leave(queued)
             self._activate_after_backoff(queued)
 
@@ -192,7 +198,7 @@ class SchedulingQueue:
         self._ungate(key)
         self._in_flight.pop(key, None)
         if queued is not None and self._leave(queued):
-            self._send_scout(queued.alike)
+            self._activate_probe(queued.alike)
 
     # ---- pods that are ready ----
 
@@ -203,7 +209,7 @@ class SchedulingQueue:
         heapq.heappush(self._active, (self._sort_key(queued.info, queued.added_s), self._sequence, key))
 
     def _activate_after_backoff(self, queued: QueuedPod) -> None:
-        """Moves the pod to `active`, or to back-off if that is not over."""
+        """Moves the pod to `active`, or to backoff if that is not over."""
         queued.due_s = queued.parked_s + self.backoff_s(queued.errors or queued.rejections)
         if queued.due_s <= self._clock.monotonic_s():
             self._activate(queued)
@@ -214,7 +220,7 @@ class SchedulingQueue:
 
     def backoff_s(self, failures: int) -> float:
         """1, 2, 4, 8, 10, 10 … seconds after the first, second … failed attempt."""
-        return back_off_s(failures, self._initial_backoff_s, self._max_backoff_s)
+        return backoff_s(failures, self._initial_backoff_s, self._max_backoff_s)
 
     def pop(self) -> QueuedPod | None:
         """Returns the next pod, which is then in flight until `remove` or `park`; None if no pod is ready."""
@@ -241,15 +247,15 @@ class SchedulingQueue:
             if now_s < self._retry_s(waiting):
                 break
             self._rest(alike)
-            self._send_scout(alike)
+            self._activate_probe(alike)
 
-    # ---- pods that fit nowhere ----
+    # ---- unschedulable pods ----
 
     def park(self, queued: QueuedPod, queueing_hints: Collection[str], alike: Hashable = None) -> bool:
-        """Puts back a pod in flight that could not be placed. Returns False if the pod was removed meanwhile.
+        """Requeues an in-flight pod that could not be placed. Returns False if the pod was removed meanwhile.
 
-        queueing_hints: the events after which to try again; {"*"}: after the back-off. alike: a value that is equal for pods that fit
-        on the same nodes; None: unlike any other pod.
+        It is retried after one of the `queueing_hints`, or for {"*"} after its backoff. `alike` is equal for pods that
+        fit on the same nodes, and None for a pod without equivalents.
         """
         key = queued.info.key
         popped = self._in_flight.pop(key, None)
@@ -264,15 +270,15 @@ class SchedulingQueue:
         if missed or ANY_EVENT in queueing_hints:
             self._activate_after_backoff(queued)
             if ANY_EVENT in queueing_hints and self._leave(queued):
-                self._send_scout(queued.alike)  # the error may concern this pod only
+                self._activate_probe(queued.alike)  # the error may concern this pod only
             return True
         if self._leave(queued):
             self._rest(queued.alike)
         queued.alike = key if alike is None else (alike, queued.info.priority)
-        waiting = self._waiting.setdefault(queued.alike, Waiting())
+        waiting = self._waiting.setdefault(queued.alike, UnschedulableGroup())
         waiting.pods[key] = queued
         waiting.queueing_hints = queueing_hints
-        if waiting.scout is None:
+        if waiting.probe is None:
             self._rest(queued.alike)
         return True
 
@@ -296,7 +302,7 @@ class SchedulingQueue:
         self._events += 1
         self._last_events[_kind(event)] = self._events
         for alike in list(self._helped.get(event, ())):
-            self._send_scout(alike)
+            self._activate_probe(alike)
         for key in list(self._opened.get(event, ())):
             gated = self._ungate(key)
             if gated is not None:
@@ -311,33 +317,33 @@ class SchedulingQueue:
             for event in waiting.queueing_hints:
                 self._helped.setdefault(event, {})[alike] = None
 
-    def _send_scout(self, alike: Hashable) -> None:
-        """Activates the one of these equal pods that has waited longest."""
+    def _activate_probe(self, alike: Hashable) -> None:
+        """Activates the longest-waiting of these equivalent pods."""
         waiting = self._waiting.get(alike)
-        if waiting is None or waiting.scout is not None:
+        if waiting is None or waiting.probe is not None:
             return
         for event in waiting.queueing_hints:
             _discard(self._helped, event, alike)
         if not waiting.pods:
             del self._waiting[alike]
             return
-        waiting.scout = next(iter(waiting.pods))
-        self._activate_after_backoff(waiting.pods.pop(waiting.scout))
+        waiting.probe = next(iter(waiting.pods))
+        self._activate_after_backoff(waiting.pods.pop(waiting.probe))
 
     def _leave(self, queued: QueuedPod) -> bool:
-        """Removes the pod from the waiting pods that equal it. Returns True if it was their scout."""
+        """Removes the pod from its unschedulable group. Returns True if it was the group's probe."""
         waiting = self._waiting.get(queued.alike)
         if waiting is None:
             return False
         waiting.pods.pop(queued.info.key, None)
-        if waiting.scout != queued.info.key:
+        if waiting.probe != queued.info.key:
             return False
-        waiting.scout = None
+        waiting.probe = None
         return True
 
     @property
     def is_backing_off(self) -> bool:
-        """Whether a pod waits for the end of its back-off, and not for an event."""
+        """Whether a pod waits for the end of its backoff, and not for an event."""
         return bool(self._backoff_keys)
 
     def next_due_s(self) -> float | None:
@@ -348,6 +354,6 @@ class SchedulingQueue:
         due += map(self._retry_s, islice(self._waiting.values(), 1))
         return max(min(due) - self._clock.monotonic_s(), 0.0) if due else None
 
-    def _retry_s(self, waiting: Waiting) -> float:
+    def _retry_s(self, waiting: UnschedulableGroup) -> float:
         """When one of these equal pods is tried even without an event."""
         return waiting.tried_s + self._max_unschedulable_s

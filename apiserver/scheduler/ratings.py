@@ -1,7 +1,8 @@
-"""Filters and scores single nodes for pods that need the same of a node.
+"""Caches the per-node filter and score results of pods that have the same node requirements.
 
-The pods of two Deployments with equal templates are different classes (candidates.py), because each is spread on its own. But
-they need the same of each node, so they share one object of this module. The result for a node is kept until the node changes.
+The pods of two Deployments with equal templates are different equivalence classes (candidates.py), because each is
+spread separately. But their node requirements are the same, so they share one `Ratings`. A result is cached until its
+node changes.
 """
 
 from __future__ import annotations
@@ -14,20 +15,20 @@ from apiserver.scheduler.framework import CycleState, Status
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 
 Rating = tuple[tuple[Hashable, ...], int]
 """The scores that are normalized later, and the weighted sum of the others."""
 
 
 class Ratings:
-    """The results of `filter` and `score` of the plugins with `sign`.
+    """The `filter` and `score` results of the cacheable plugins (those with `sign`), for `pod` and its equivalents.
 
-    pod: any of the pods. normalized: the names of the plugins whose scores are normalized, in the order of a Rating.
+    `normalized` names the plugins whose scores are normalized, in the order of a Rating.
     """
 
-    def __init__(self, profile: Profile, pod: PodInfo, cache: Cache) -> None:
-        self.normalized = [name for name, _ in profile.signed["score"] if name in profile.normalizers]
+    def __init__(self, profile: SchedulingProfile, pod: PodInfo, cache: Cache) -> None:
+        self.normalized = [name for name, _ in profile.cached["score"] if name in profile.normalizers]
         self._profile = profile
         self._pod = pod
         self._cache = cache
@@ -56,7 +57,7 @@ class Ratings:
 
     def rejection(self, node: NodeInfo) -> Status | None:
         """Why these pods do not fit on a node, which may be a changed copy; None if they do."""
-        for name, method in self._profile.signed["filter"]:
+        for name, method in self._profile.cached["filter"]:
             status = call_for_status(name, method, self._state, self._pod, node)
             if not status.ok:
                 return rejection_of(name, status)
@@ -65,7 +66,7 @@ class Ratings:
     def _rate(self, node: NodeInfo) -> Rating:
         group: list[Hashable] = []
         total = 0
-        for name, method in self._profile.signed["score"]:
+        for name, method in self._profile.cached["score"]:
             score = call_plugin(name, method, self._state, self._pod, node)
             if name in self.normalized:
                 group.append(score)
@@ -79,7 +80,7 @@ class Ratings:
 
     def explain(self, node: NodeInfo) -> Iterator[tuple[str, int]]:
         """The weighted scores that are not normalized, by plugin."""
-        for name, method in self._profile.signed["score"]:
+        for name, method in self._profile.cached["score"]:
             if name not in self.normalized:
                 score = call_plugin(name, method, self._state, self._pod, node)
                 yield name, score * self._profile.weights[name]

@@ -1,8 +1,7 @@
-"""Reports to users why a pod has no node: with the condition PodScheduled=False and an event FailedScheduling.
+"""Reports scheduling failures, with the condition PodScheduled=False and a FailedScheduling Event.
 
-A pod's report is written again only if its text has changed, or if it could not be written. At most WRITERS reports are written
-at a time, so that many waiting pods do not slow down other clients. If several reports about one pod are waiting, only the last
-one is written.
+A pod's report is rewritten only if its message has changed or the write failed. At most WRITERS writes are concurrent,
+so that many pending pods do not slow down other clients. Queued reports about one pod are coalesced into the last one.
 """
 
 from __future__ import annotations
@@ -28,8 +27,8 @@ def scheduler_recorder(client: Client, clock: TimerClock) -> EventRecorder:
     return EventRecorder(client, component=name, clock=clock, instance=f"{name}-{socket.gethostname()}"[:128])
 
 
-class Report(NamedTuple):
-    """reason, message: of the condition. nominated: the node where the pod will fit after preemption, or None."""
+class FailureReport(NamedTuple):
+    """The reason and message of the condition, and the pod's nominated node, if any."""
 
     reason: str
     message: str
@@ -43,12 +42,12 @@ class Reporter:
         self._client = client
         self._recorder = recorder
         self._clock = clock
-        self._last: dict[PodKey, tuple[PodInfo, Report]] = {}
+        self._last: dict[PodKey, tuple[PodInfo, FailureReport]] = {}
         self._queue: WorkQueue[PodKey] = WorkQueue(clock)
         self._writing: asyncio.Task[None] | None = None
 
-    def report(self, pod: PodInfo, report: Report) -> None:
-        """Queues a report. Neither waits nor fails."""
+    def report(self, pod: PodInfo, report: FailureReport) -> None:
+        """Queues a report. It never blocks or fails."""
         if pod.key in self._last and self._last[pod.key][1] == report:
             return
         self._last[pod.key] = pod, report

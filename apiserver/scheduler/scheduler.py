@@ -1,4 +1,4 @@
-"""The scheduler's loop: chooses nodes for pods, and binds the pods to them.
+"""The scheduler's main loop: runs the scheduling cycle and the binding cycle of each pod.
 
 One task takes one pod at a time and chooses its node (cycle.py). The pod is assumed to be on its node at once (cache.py) and is
 bound by a task of its own, so that the next pod does not wait for the API server. A limited number of pods is bound at a time.
@@ -7,7 +7,7 @@ bound by a task of its own, so that the next pod does not wait for the API serve
                    ▲            │ no node                                 │ rejected
                    └── park ◀───┴──────────────────◀── forget, unreserve ─┘
 
-event_handlers.py fills the queue and the cache. reports.py reports pods that fit nowhere to users.
+event_handlers.py fills the queue and the cache. reports.py reports unschedulable pods. Upstream: pkg/scheduler.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Any
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig, build_profiles
-from apiserver.scheduler.cycle import Decider, Decision
+from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.event_handlers import EventHandlers
 from apiserver.scheduler.evictions import evict
 from apiserver.scheduler.framework import SUCCESS, Code, Status, error
@@ -32,11 +32,11 @@ from apiserver.scheduler.permits import Permits
 from apiserver.scheduler.plugin_calls import PluginFailure, call_async, call_for_status, call_plugin, describe_exception
 from apiserver.scheduler.plugins.default_preemption import nominate_best
 from apiserver.scheduler.pod_info import PodInfo, PodKey
-from apiserver.scheduler.profile import PluginError, Profile
+from apiserver.scheduler.profile import PluginError, SchedulingProfile
 from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
-from apiserver.scheduler.reports import Report, Reporter, scheduler_recorder
+from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
-from kvcluster.process.tasks import Tasks, end_tasks
+from kvcluster.process.tasks import Tasks, cancel_tasks
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +47,19 @@ PODS_PER_TURN = 32
 
 
 class Scheduler:
-    """Schedules pods until `run` is cancelled. `allow` and `reject` release pods that a permit plugin holds."""
+    """A scheduler that runs against any Kubernetes API server.
+
+    A fake cluster starts one for you. Create your own to schedule the pods of another cluster: `run` schedules until it
+    is cancelled.
+
+    Args:
+        client: The connection to the API server.
+        config: The profiles and plugins. Defaults to kube-scheduler's default profile.
+        clock: Times backoffs and timeouts. Defaults to the system clock.
+
+    Raises:
+        PluginError: A plugin cannot be created, or the profiles have different QueueSort plugins.
+    """
 
     def __init__(
         self, client: Client, config: SchedulerConfig | None = None, *, clock: TimerClock | None = None
@@ -71,22 +83,22 @@ class Scheduler:
         self._informers = InformerFactory(client, self._clock)
         self._recorder = scheduler_recorder(client, self._clock)
         self._reporter = Reporter(client, self._recorder, self._clock)
-        dice = Random(config.seed)
-        self._new_decider = lambda profile: Decider(profile, self.cache, dice.randrange)
-        self._deciders = {name: self._new_decider(profile) for name, profile in self.profiles.items()}
+        rng = Random(config.seed)
+        self._new_cycle = lambda profile: SchedulingCycle(profile, self.cache, rng.randrange)
+        self._cycles = {name: self._new_cycle(profile) for name, profile in self.profiles.items()}
         self._watchdog = Watchdog(config.plugin_limit_s)
         self._wake = asyncio.Event()
         self._bindings: dict[PodKey, asyncio.Task[None]] = {}
         self._recent: dict[
             PodKey, float
-        ] = {}  # when the bindings began that count for `max_bindings`, the oldest first
+        ] = {}  # start times of the bindings that count towards `max_bindings`, oldest first
         self._preemptions = Tasks()
         self._permits = Permits(self._clock)
         self._handlers = EventHandlers(
             self.cache, self.queue, self._permits, self._reporter, self.profiles, self._wake.set
         )
 
-    def _profile(self, info: PodInfo) -> Profile:
+    def _profile(self, info: PodInfo) -> SchedulingProfile:
         return self.profiles[info.scheduler_name]
 
     def _call(self, info: PodInfo, function: Callable[..., Any], *args: Any) -> Any:
@@ -96,7 +108,7 @@ class Scheduler:
         return self._watchdog.call(info.key, function, *args)
 
     def _gate(self, info: PodInfo) -> Collection[str] | None:
-        """If a plugin fails, the pod enters the queue: the next decision reports the error, and tries again later."""
+        """Runs PreEnqueue. If a plugin fails, the pod is admitted: its scheduling cycle reports the error and retries."""
         try:
             status: Status = self._call(info, self._profile(info).gate, info)
         except PluginFailure:
@@ -104,7 +116,7 @@ class Scheduler:
         return None if status.ok else status.queueing_hints
 
     def _sort_key(self, info: PodInfo, added_s: float) -> tuple[Any, ...]:
-        """If the plugin fails, the pod comes first."""
+        """Runs QueueSort. If the plugin fails, the pod comes first."""
         name, method = self._profile(info).points["sort_key"][0]
         try:
             return tuple(self._call(info, call_plugin, name, method, info, added_s))
@@ -125,7 +137,7 @@ class Scheduler:
                 await self._informers.synced()
                 await self._loop()
         finally:
-            await end_tasks([*self._bindings.values(), *self._preemptions])
+            await cancel_tasks([*self._bindings.values(), *self._preemptions])
             await self._reporter.close()
             await self._recorder.close()
             self._watchdog.close()
@@ -160,18 +172,18 @@ class Scheduler:
         info, profile = queued.info, self._profile(queued.info)
         if profile.is_built_in:
             with suppress(PluginFailure):  # the decision will report the error
-                for _ in self._deciders[profile.name].prepare(info):
+                for _ in self._cycles[profile.name].prepare(info):
                     await asyncio.sleep(0)
         for name, method in profile.points["prepare"]:
             try:
-                nodes = self._call(info, self._deciders[profile.name].fitting, info)
+                nodes = self._call(info, self._cycles[profile.name].fitting, info)
             except (PluginFailure, TypeError):  # TypeError: a result that is not hashable
                 break  # the decision will report the error
             if not nodes:
                 break
             status = await call_async(self._clock.routine, name, method, info, nodes)
             if not status.ok:
-                self._park(queued, profile, Decision(None, {}, status.reason, failed=True))
+                self._park(queued, profile, ScheduleResult(None, {}, status.reason, failed=True))
                 return False
         return info.key in self.queue  # another client may have bound or deleted it meanwhile
 
@@ -194,7 +206,7 @@ class Scheduler:
                 timer.cancel()
 
     def schedule_one(self, queued: QueuedPod) -> None:
-        """Decides about one pod, and starts to bind it."""
+        """Runs the scheduling cycle of one pod, and starts its binding cycle."""
         info = queued.info
         profile = self._profile(info)
         decision = self._decide(info)
@@ -204,7 +216,7 @@ class Scheduler:
         self.cache.assume(info, decision.node_name)
         status, idle = self._reserve(profile, decision, info)
         if status.code is Code.WAIT:
-            self._permits.hold(info.key)  # those that wait for each other may be more than `max_bindings`
+            self._permits.hold(info.key)  # a gang may be larger than `max_bindings`
         elif status.ok:
             self._recent[info.key] = self._clock.monotonic_s()
         else:
@@ -214,13 +226,13 @@ class Scheduler:
         self._bindings[info.key] = task
         task.add_done_callback(partial(self._bound, info.key))
 
-    def _decide(self, info: PodInfo) -> Decision:
+    def _decide(self, info: PodInfo) -> ScheduleResult:
         try:
-            found: Decision = self._call(info, self._deciders[info.scheduler_name].decide, info)
+            found: ScheduleResult = self._call(info, self._cycles[info.scheduler_name].decide, info)
             return found
-        except PluginFailure as failure:  # its thread may still use the decider
-            self._deciders[info.scheduler_name] = self._new_decider(self._profile(info))
-            return Decision(None, {}, str(failure), failed=True)
+        except PluginFailure as failure:  # the abandoned thread may still use the old cycle
+            self._cycles[info.scheduler_name] = self._new_cycle(self._profile(info))
+            return ScheduleResult(None, {}, str(failure), failed=True)
 
     def _bound(self, key: PodKey, task: asyncio.Task[None]) -> None:
         if self._bindings.get(key) is task:
@@ -228,7 +240,7 @@ class Scheduler:
             self._recent.pop(key, None)
         self._wake.set()
 
-    def _reserve(self, profile: Profile, decision: Decision, info: PodInfo) -> tuple[Status, list[str]]:
+    def _reserve(self, profile: SchedulingProfile, decision: ScheduleResult, info: PodInfo) -> tuple[Status, list[str]]:
         """Calls the `reserve` and `permit` methods. Returns a rejection, WAIT or SUCCESS, and the plugins without `pre_bind`."""
         waiting, idle = SUCCESS, []
         for point in ("reserve", "permit"):
@@ -247,7 +259,7 @@ class Scheduler:
                     self.allow(key)
         return waiting, idle
 
-    def _undo(self, queued: QueuedPod, profile: Profile, decision: Decision, status: Status) -> None:
+    def _undo(self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult, status: Status) -> None:
         for name, method in reversed(profile.points["unreserve"]):
             try:
                 self._call(queued.info, call_plugin, name, method, decision.state, queued.info, decision.node_name)
@@ -255,13 +267,18 @@ class Scheduler:
                 log.warning("pod %s: %s", queued.info.name, failure)
         self.cache.forget(queued.info.key)
         rejected_by = (status.plugin,) if status.rejected else ()
-        self._park(queued, profile, Decision(None, {}, status.reason, rejected_by, failed=not status.rejected))
+        self._park(queued, profile, ScheduleResult(None, {}, status.reason, rejected_by, failed=not status.rejected))
         self._handlers.on_event("Pod/Delete")
 
     async def _bind(
-        self, queued: QueuedPod, profile: Profile, decision: Decision, status: Status, idle: Collection[str]
+        self,
+        queued: QueuedPod,
+        profile: SchedulingProfile,
+        decision: ScheduleResult,
+        status: Status,
+        idle: Collection[str],
     ) -> None:
-        """status: of the permit. idle: the plugins that have nothing to do before the pod is bound."""
+        """Runs the binding cycle. `status` is the result of Permit, and `idle` names the plugins that skip PreBind."""
         info, node_name = queued.info, decision.node_name
         assert node_name is not None
         if status.code is Code.WAIT:
@@ -276,7 +293,7 @@ class Scheduler:
         self._recorder.event(info.pod, "Normal", "Scheduled", text, action="Binding")
 
     async def _run_binding(
-        self, profile: Profile, decision: Decision, info: PodInfo, node_name: str, idle: Collection[str]
+        self, profile: SchedulingProfile, decision: ScheduleResult, info: PodInfo, node_name: str, idle: Collection[str]
     ) -> Status:
         """Calls the pre_bind, bind and post_bind methods. The result of post_bind is ignored."""
         for name, method in profile.points["pre_bind"]:
@@ -299,16 +316,25 @@ class Scheduler:
     # ---- permits ----
 
     def allow(self, key: PodKey) -> None:
-        """Binds a pod that a permit plugin holds. Does nothing for other pods."""
-        self._permits.answer(key, Status(Code.SUCCESS))
+        """Lets a pod that waits in `permit` proceed to binding. Does nothing for other pods.
+
+        Args:
+            key: The waiting pod.
+        """
+        self._permits.resolve(key, Status(Code.SUCCESS))
 
     def reject(self, key: PodKey, reason: str) -> None:
-        """Rejects a pod that a permit plugin holds, and puts it back into the queue."""
-        self._permits.answer(key, Status(Code.UNSCHEDULABLE, reason))
+        """Rejects a pod that waits in `permit`, and requeues it. Does nothing for other pods.
+
+        Args:
+            key: The waiting pod.
+            reason: Appears in the pod's condition and events.
+        """
+        self._permits.resolve(key, Status(Code.UNSCHEDULABLE, reason))
 
     # ---- rejections ----
 
-    def _park(self, queued: QueuedPod, profile: Profile, decision: Decision) -> None:
+    def _park(self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult) -> None:
         nomination = decision.nomination
         if nomination.candidates and profile.points["preempt"]:
             self._preemptions.start(self._run_preempt_plugins(queued, profile, decision))
@@ -317,7 +343,7 @@ class Scheduler:
         if decision.failed:
             log.warning("pod %s: %s", queued.info.name, decision.reason)
         if queued.info.key in self.queue and (decision.alike is None or self.queue.should_report(queued)):
-            self._reporter.report(queued.info, Report(reason, decision.reason, nomination.node_name))
+            self._reporter.report(queued.info, FailureReport(reason, decision.reason, nomination.node_name))
         if nomination.node_name is None:
             self.cache.withdraw(queued.info.key)
         else:
@@ -329,7 +355,9 @@ class Scheduler:
         else:
             self.queue.park(queued, queueing_hints, decision.alike)
 
-    async def _run_preempt_plugins(self, queued: QueuedPod, profile: Profile, decision: Decision) -> None:
+    async def _run_preempt_plugins(
+        self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult
+    ) -> None:
         """Lets plugins choose among the candidates for preemption, and then parks the pod, which stays in flight until then."""
         candidates: Sequence[Candidate] = decision.nomination.candidates
         for name, method in profile.points["preempt"]:
@@ -345,7 +373,7 @@ class Scheduler:
     async def _preempt(self, queued: QueuedPod, nomination: Nomination, queueing_hints: Collection[str]) -> None:
         """Deletes the victims. Until that is done, the pod stays in flight, so that it does not look for more victims.
 
-        If a victim cannot be deleted, no event will follow, so the pod is tried again after its back-off.
+        If a victim cannot be deleted, no event will follow, so the pod is tried again after its backoff.
         """
         evictions = []
         for victim in nomination.victims:

@@ -1,4 +1,4 @@
-"""Places pods on nodes without a cluster: makes the same decisions as the scheduler, and explains them.
+"""Offline scheduling simulation: makes the scheduler's decisions without a cluster, and explains them.
 
     for placement in simulate(nodes, pods):
         print(placement.pod, placement.node, placement.why)
@@ -18,20 +18,25 @@ from typing import Any, NamedTuple
 from apiserver.objects.placement import default_requests
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig, build_profiles
-from apiserver.scheduler.cycle import Decider
-from apiserver.scheduler.given_claims import GivenClaims, explain_devices, make_claims, show_objects
+from apiserver.scheduler.cycle import SchedulingCycle
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_calls import call_plugin
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.simulated_claims import SimulatedClaims, explain_devices, fill_informers, make_claims
 
 Object = dict[str, Any]
 
 
 class Placement(NamedTuple):
-    """pod: namespace/name. node: "" if none fits. scores: of the chosen node and the next best ones, by node and plugin.
+    """The simulated decision for one pod.
 
-    devices: those allocated to the claims of the pod, as "pool/device".
+    Attributes:
+        pod: The pod, as "namespace/name".
+        node: The chosen node, or "" if the pod is unschedulable.
+        why: A human-readable explanation.
+        scores: The weighted scores of the chosen node and the runners-up, by node and plugin.
+        devices: The devices allocated to the pod's ResourceClaims, as "pool/device".
     """
 
     pod: str
@@ -42,14 +47,23 @@ class Placement(NamedTuple):
 
 
 class Simulation:
-    """Pods that are placed by `run`.
+    """Schedules pods offline. Use it instead of `simulate` if plugins need other objects, or to reschedule bound pods.
 
-    nodes, pods  objects as `kubectl get -o yaml` prints them
-    others       further objects that plugins use, such as claims and their volumes, disruption budgets, or namespaces; if there
-                 are no claims for volumes among them, the volumes of pods are ignored; without ResourceSlices, so are devices
-    again        also places pods that have a node, except those of DaemonSets
+    Args:
+        nodes: The Node objects, as `kubectl get -o yaml` prints them.
+        pods: The Pod objects, both pending and bound.
+        config: The profiles and plugins. Defaults to kube-scheduler's default profile.
+        others: Other objects that plugins read, such as PVCs, PersistentVolumes, PodDisruptionBudgets or Namespaces.
+            Without PVCs, the pods' volumes are ignored. Without ResourceSlices, so are their devices.
+        again: Also reschedules bound pods, except those of DaemonSets.
 
-    Raises PluginError for an invalid configuration.
+    Raises:
+        PluginError: The configuration is invalid.
+
+    Example:
+
+        for placement in Simulation(nodes, pods, again=True).run():
+            print(placement.pod, placement.node or placement.why)
     """
 
     def __init__(
@@ -63,14 +77,16 @@ class Simulation:
     ) -> None:
         config = config or SchedulerConfig()
         self._cache = Cache()
-        dice = Random(config.seed)
+        rng = Random(config.seed)
         profiles = build_profiles(config, None)
-        self._deciders = {name: Decider(profile, self._cache, dice.randrange) for name, profile in profiles.items()}
+        self._cycles = {
+            name: SchedulingCycle(profile, self._cache, rng.randrange) for name, profile in profiles.items()
+        }
         nodes = list(nodes)
         complete, claims = make_claims([_complete(pod, number) for number, pod in enumerate(pods)], others)
         shown = [*({**node, "kind": "Node"} for node in nodes), *others, *claims]
         self._profiles = profiles
-        self._claims = [GivenClaims(show_objects(profile, shown)) for profile in profiles.values()][0]
+        self._claims = [SimulatedClaims(fill_informers(profile, shown)) for profile in profiles.values()][0]
         for node in nodes:
             self._cache.set_node(node)
         infos = [PodInfo(pod) for pod in complete]
@@ -89,23 +105,23 @@ class Simulation:
 
     @property
     def nodes(self) -> list[NodeInfo]:
-        """The nodes with their present pods."""
+        """The nodes with their current pods."""
         return list(self._cache.nodes.values())
 
     def run(self) -> list[Placement]:
-        """Places all pods. A pod that was preempted has two placements."""
+        """Schedules all pending pods, and returns their placements in order. A preempted pod is scheduled again."""
         placements = []
         while self._waiting:
             placements.append(self._place(self._waiting.popleft()))
         return placements
 
     def _place(self, pod: PodInfo) -> Placement:
-        decider = self._deciders.get(pod.scheduler_name)
-        if decider is None:
+        cycle = self._cycles.get(pod.scheduler_name)
+        if cycle is None:
             return Placement(pod.name, "", f"no profile is called {pod.scheduler_name}", {})
         if pod.gates:
             return Placement(pod.name, "", "waits for its scheduling gates", {})
-        decision = decider.decide(pod)
+        decision = cycle.decide(pod)
         why = decision.reason
         if decision.nomination.victims:
             victims = decision.nomination.victims
@@ -113,13 +129,13 @@ class Simulation:
                 self._cache.remove_pod(victim.key)
                 self._claims.free(victim)
                 self._waiting.append(victim.without_node())
-            decision = decider.decide(pod)
+            decision = cycle.decide(pod)
             why = f"preempted {', '.join(victim.name for victim in victims)}"
         if decision.node_name is None:
             if DynamicResources.name in decision.rejected_by:
                 why = "\n".join([why, *explain_devices(decision.state, self.nodes)])
             return Placement(pod.name, "", why, {})
-        scores = decider.explain(pod, decision.node_name)
+        scores = cycle.explain(pod, decision.node_name)
         chosen = scores.pop(decision.node_name)
         self._cache.assume(pod, decision.node_name)
         for name, method in self._profiles[pod.scheduler_name].points["reserve"]:
@@ -130,7 +146,19 @@ class Simulation:
 
 
 def simulate(nodes: Iterable[Object], pods: Iterable[Object], config: SchedulerConfig | None = None) -> list[Placement]:
-    """Places the pods that have no node."""
+    """Schedules pods offline, with the decisions of the real scheduler. Use it to test a plugin or plan capacity.
+
+    Args:
+        nodes: The Node objects.
+        pods: The Pod objects. Bound pods stay on their nodes unless they are preempted.
+        config: The profiles and plugins. Defaults to kube-scheduler's default profile.
+
+    Returns:
+        The placements, in scheduling order.
+
+    Raises:
+        PluginError: The configuration is invalid.
+    """
     return Simulation(nodes, pods, config).run()
 
 
@@ -142,8 +170,8 @@ def _compare(chosen: dict[str, int], others: dict[str, dict[str, int]]) -> str:
     differences = {plugin: score - next_best.get(plugin, 0) for plugin, score in chosen.items()}
     if not sum(differences.values()):
         return f"as good as {name}"
-    parts = [f"{plugin} {change:+}" for plugin, change in sorted(differences.items(), key=lambda i: -i[1]) if change]
-    return f"better than {name}: {', '.join(parts)}"
+    changes = [f"{plugin} {change:+}" for plugin, change in sorted(differences.items(), key=lambda i: -i[1]) if change]
+    return f"better than {name}: {', '.join(changes)}"
 
 
 def _complete(pod: Object, number: int) -> Object:

@@ -1,13 +1,13 @@
-"""Finds the claims of a pod, their volumes and their storage classes, for plugins."""
+"""Listers for the volume plugins: finds a pod's PVCs, their PersistentVolumes and their StorageClasses."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from apiserver.client import InformerFactory, Object, Store
+from apiserver.client import Indexer, InformerFactory, Object
 from apiserver.objects.meta import LabelSelector, int_value, label_selector_of
-from apiserver.objects.placement import is_bound_claim, is_free_volume, is_kept_for, volume_suits
+from apiserver.objects.placement import is_bound_claim, is_free_volume, is_prebound_to, volume_matches_claim
 from apiserver.scheduler.pod_info import PodInfo
 
 CLAIMS = "persistentvolumeclaims"
@@ -25,11 +25,11 @@ def _class_of_unbound(volume: Object) -> list[str]:
 
 
 class Storage(NamedTuple):
-    claims: Store
-    volumes: Store
-    classes: Store
-    drivers: Store
-    capacities: Store
+    claims: Indexer
+    volumes: Indexer
+    classes: Indexer
+    drivers: Indexer
+    capacities: Indexer
 
     @classmethod
     def follow(cls, informers: InformerFactory) -> Storage:
@@ -46,24 +46,24 @@ class Storage(NamedTuple):
         return self.classes.find(claim["spec"].get("storageClassName") or "")
 
     def volume_of(self, claim: Object) -> Object | None:
-        """None if the claim is not bound, or its volume is gone."""
+        """Returns the PVC's PersistentVolume, or None if the PVC is unbound or its volume is gone."""
         return self.volumes.find(claim["spec"]["volumeName"]) if is_bound_claim(claim) else None
 
     def claims_of(self, pod: PodInfo) -> Iterator[Object]:
-        """The claims that exist."""
+        """Yields those of the pod's PVCs that exist."""
         for name in pod.claims:
             claim = self.find_claim(pod, name)
             if claim is not None:
                 yield claim
 
     def volumes_for(self, claim: Object) -> list[Object]:
-        """The volumes that are reserved for the claim; if there are none, the free ones that match it."""
+        """Returns the PVs that are pre-bound to the PVC, or else the available ones that match it."""
         volumes = self.volumes.by_index(_FREE_INDEX, claim["spec"].get("storageClassName") or "")
-        kept = [volume for volume in volumes if is_kept_for(volume, claim)]
-        return kept or [volume for volume in volumes if is_free_volume(volume) and volume_suits(volume, claim)]
+        kept = [volume for volume in volumes if is_prebound_to(volume, claim)]
+        return kept or [volume for volume in volumes if is_free_volume(volume) and volume_matches_claim(volume, claim)]
 
-    def nodes_with_room(self, claim: Object) -> list[LabelSelector] | None:
-        """Selectors of the nodes with room for a new volume of the claim's size; None: the driver does not report this."""
+    def nodes_with_capacity(self, claim: Object) -> list[LabelSelector] | None:
+        """Returns selectors of the nodes with capacity for the PVC, or None if the driver reports no capacity."""
         storage_class = self.class_of(claim) or {}
         driver = self.drivers.find(storage_class.get("provisioner", ""))
         size = ((claim["spec"].get("resources") or {}).get("requests") or {}).get("storage")

@@ -1,4 +1,4 @@
-"""Calls the plugins without `sign`: in every decision, for every node that has passed the other filters."""
+"""Runs the plugins whose results cannot be cached (those without `sign`), in every cycle, on every feasible node."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from apiserver.scheduler.plugin_calls import (
     running,
 )
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 
 Groups = dict[Group, Buckets]
 Filters = list[tuple[str, Callable[..., Status]]]
 
 
 def prepare_filters(
-    profile: Profile, state: CycleState, pod: PodInfo, nodes: Mapping[str, NodeInfo]
+    profile: SchedulingProfile, state: CycleState, pod: PodInfo, nodes: Mapping[str, NodeInfo]
 ) -> tuple[Filters, Status | None]:
-    """Returns the filters that are needed for this pod, and None; or [] and the status with which a plugin rejects all nodes."""
+    """Runs PreFilter. Returns the filters that the pod needs, and the status if a plugin rejects all nodes."""
     skipped = []
     for name, method in profile.points["pre_filter"]:
         status = call_for_status(name, method, state, pod, nodes.values())
@@ -34,7 +34,7 @@ def prepare_filters(
             skipped.append(name)
         elif not status.ok:
             return [], rejection_of(name, status, "pre_filter")
-    return [(name, method) for name, method in profile.free["filter"] if name not in skipped], None
+    return [(name, method) for name, method in profile.uncached["filter"] if name not in skipped], None
 
 
 def run_filters(filters: Filters, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status | None:
@@ -75,17 +75,17 @@ def without(groups: Groups, names: Collection[str]) -> Groups:
 
 
 def score_nodes(
-    profile: Profile, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]
+    profile: SchedulingProfile, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]
 ) -> Iterator[tuple[str, dict[str, int]]]:
     """Yields the name and the weighted scores by node of each plugin."""
     skipped = []
-    for name, method in profile.free["pre_score"]:
+    for name, method in profile.uncached["pre_score"]:
         status = call_for_status(name, method, state, pod, nodes)
         if status.code is Code.SKIP:
             skipped.append(name)
         elif not status.ok:
             raise PluginFailure(f"{running('pre_score', name)}: {status.reason}")
-    for name, method in profile.free["score"]:
+    for name, method in profile.uncached["score"]:
         if name in skipped:
             continue
         scores = {node.name: call_plugin(name, method, state, pod, node) for node in nodes}

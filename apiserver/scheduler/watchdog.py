@@ -1,7 +1,7 @@
 """Calls third-party plugins with a timeout.
 
-A plugin that hangs would block the scheduler's event loop for ever. So third-party plugins run in a separate thread, and the
-scheduler blocks until they return, so that nothing changes meanwhile. After the timeout the thread is abandoned, and ends when
+A plugin that hangs would block the scheduler's event loop forever. So third-party plugins run in a separate thread, and the
+scheduler blocks until they return, so that nothing changes meanwhile. After the timeout the thread is abandoned, and exits when
 the plugin returns. It is not stopped by an exception from outside (CPython's PyThreadState_SetAsyncExc): while the plugin waits,
 the exception is not delivered, and slows down every thread of the process.
 """
@@ -40,7 +40,7 @@ class _Worker:
                 self.results.put((None, error))
 
     def abandon(self) -> str:
-        """Lets the thread end after its present function. Returns the plugin and method that it is running."""
+        """Lets the thread exit after its current function. Returns the plugin and method that it is running."""
         frame = sys._current_frames().get(self.thread.ident or 0)
         while frame is not None and frame.f_code is not call_plugin.__code__:
             frame = frame.f_back

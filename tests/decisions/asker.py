@@ -1,4 +1,4 @@
-"""Asks questions: the commands of questions/*.txt, which are the methods of `Asker`.
+"""Runs the probes in questions/*.txt against a control plane. Their commands are the methods of `Asker`.
 
     NAME    may contain `*`: the first object is meant, and `show` shows all
     {ns}    the namespace                     {uid}       the uid of the first object that was created
@@ -26,7 +26,7 @@ from tests.decisions.player import LIMIT_S, STEP_S, Player, event_lines
 from tests.decisions.questions import Question
 
 WITH_PODS = ("Pod", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "CronJob")
-ROOM = {"cpu": "8", "memory": "32Gi", "pods": "110"}
+ALLOCATABLE = {"cpu": "8", "memory": "32Gi", "pods": "110"}
 GROUP = "example.com"
 DEFINED_S = 3.0
 """Until a real API server serves a changed custom resource."""
@@ -55,10 +55,10 @@ class Asker:
         self._client, self._namespace, self._wait = player.client, player.namespace, player.wait
         self._others: list[tuple[ServedResource, str]] = []  # objects without a namespace
         self._first_uid = ""
-        self._answer: list[str] = []
+        self._response: list[str] = []
 
     async def ask(self, question: Question) -> list[list[str]]:
-        """Returns the answer to each step, as sorted lines."""
+        """Returns the response to each step, as sorted lines."""
         self._client.on_warning = lambda text: self._say(f"Warning: {text}")
         self._served = await discover(self._client)
         namespace = await self._client.get("namespaces", self._namespace)
@@ -66,9 +66,9 @@ class Asker:
         responses = []
         try:
             for step in question.steps:
-                self._answer = []
+                self._response = []
                 await self._do(self._fill_in(step.command))
-                responses.append(self._answer)
+                responses.append(self._response)
         finally:
             self._client.on_warning = None
             for served, name in self._others:
@@ -96,7 +96,7 @@ class Asker:
         text = text.partition("\n")[0].replace(self._namespace, "NAMESPACE")
         for pattern, placeholder in PLACEHOLDERS:
             text = pattern.sub(placeholder, text)
-        self._answer = sorted([*self._answer, text])
+        self._response = sorted([*self._response, text])
 
     # ------------------------------------------------------------------------------------------------ finding
 
@@ -140,7 +140,7 @@ class Asker:
             self._others.append((served, name))
 
     async def apply(self, manager: str, resource: str, name: str, content: Object) -> None:
-        """Applies on the server's side."""
+        """Runs a server-side apply."""
         served, namespace = self._find(resource)
         obj = _complete(served, name, content)
         await self._client.patch(served.name, name, obj, namespace, patch_type="apply", field_manager=manager)
@@ -176,11 +176,11 @@ class Asker:
         await self.create("nodes", name, {"metadata": {"labels": labels}})
         now = (await self._client.get("nodes", name))["metadata"]["creationTimestamp"]
         ready = {"type": "Ready", "status": "True", "reason": "x", "message": "x", "lastHeartbeatTime": now}
-        status = {"allocatable": ROOM, "capacity": ROOM, "conditions": [ready]}
+        status = {"allocatable": ALLOCATABLE, "capacity": ALLOCATABLE, "conditions": [ready]}
         await self._client.patch_status("nodes", name, {"status": status})
 
     async def define(self, plural: str, versions: Object) -> None:
-        """Defines a custom resource, or changes it.
+        """Creates or updates a CRD.
 
         versions: the schema of `spec`, and other fields of each version. The first version is stored.
         """

@@ -1,4 +1,4 @@
-"""Scenarios in which a name is used again, two objects want the same thing, or what was rejected becomes possible later."""
+"""Scenarios with contention: a name is reused, two objects compete, or a rejected request later becomes valid."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def _create_volume(player: Player, name: str) -> dict[str, Any]:
 
 
 async def taken_pod_name(player: Player) -> None:
-    """Somebody's pod has the name that a StatefulSet needs, until it is deleted."""
+    """An unrelated pod has the name that a StatefulSet needs, until it is deleted."""
     await _create(player, "pods", "web-0", spec=_template()["spec"])
     await _create_workload(player, STATEFUL_SETS, replicas=2, serviceName="web")
     await player.wait(3.0)
@@ -69,7 +69,7 @@ async def taken_pod_name(player: Player) -> None:
 
 
 async def repeated_job(player: Player) -> None:
-    """A Job is created again while the pods of its predecessor still end."""
+    """A Job is created again while the pods of its predecessor are still terminating."""
     await _start_job(player, 4, completions=2)
     await player.delete(JOBS, "work")
     await _start_job(player, 4, completions=2)
@@ -87,7 +87,7 @@ async def orphaned_rollout(player: Player) -> None:
 
 
 async def shared_selector(player: Player) -> None:
-    """Two ReplicaSets select the same pods. One is deleted without its pods; the other one takes them, and then ends all."""
+    """Two ReplicaSets select the same pods. One is deleted without its pods; the other one takes them, and then deletes all."""
     for name in ("web", "other"):
         await _create_workload(player, REPLICA_SETS, name, replicas=2)
         await _until_ready(player, REPLICA_SETS, 2, name)
@@ -151,7 +151,7 @@ async def claim_in_use(player: Player) -> None:
 
 
 async def raised_quota(player: Player) -> None:
-    """A quota rejects pods of a ReplicaSet until somebody raises it."""
+    """A quota rejects pods of a ReplicaSet until a user raises it."""
     await _create(player, "resourcequotas", "pods", spec={"hard": {"pods": "1"}})
     await player.until("resourcequotas", "pods", lambda quota: (quota.get("status") or {}).get("hard"))
     await _create_workload(player, REPLICA_SETS, replicas=3)
@@ -180,7 +180,7 @@ async def overtaken_rollout(player: Player) -> None:
 
 
 async def stuck_set(player: Player) -> None:
-    """The new version of a StatefulSet cannot start. After it is undone, somebody has to delete the broken pod."""
+    """The new version of a StatefulSet cannot start. After it is undone, a user has to delete the broken pod."""
     await _create_workload(player, STATEFUL_SETS, replicas=2, serviceName="web")
     await _until_ready(player, STATEFUL_SETS, 2)
     await player.change(STATEFUL_SETS, "web", template=_template("nosuch:1"))

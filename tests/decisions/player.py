@@ -1,4 +1,4 @@
-"""Plays a scenario on any control plane with two simulated nodes, and describes what it has decided.
+"""Runs a scenario against any control plane with two simulated nodes, and summarizes its decisions.
 
 A scenario has a namespace of its own. Its objects are compared at the end, and all events of controllers and the scheduler.
 Names of generated objects, hashes and nodes are replaced by placeholders, so that two runs can be equal.

@@ -1,4 +1,4 @@
-"""Small questions to a control plane, with the answers of Kubernetes: questions/*.txt.
+"""Parses questions/*.txt: small probes of a control plane, with the recorded responses of Kubernetes.
 
     # A comment.
     == A pod is resized beyond a quota        a question; it has a namespace of its own
@@ -6,8 +6,8 @@
     wait 2
     patch pods/resize a                       lines that begin with a blank belong to the command before
       {spec: {containers: [{name: c, resources: {requests: {cpu: 2}}}]}}
-    > Forbidden: exceeded quota: q            what Kubernetes answers: warnings, errors, or what `show` finds
-    ! Since 1.36, … (pull request 1 of Kubernetes)    why this project answers otherwise, and
+    > Forbidden: exceeded quota: q            the response of Kubernetes: warnings, errors, or what `show` finds
+    ! Since 1.36, … (pull request 1 of Kubernetes)    why this project differs, and
     < Forbidden: quota q is exceeded          how
 
 `asker.py` has the commands. A question is called by its file and number, such as "jobs-0".
@@ -23,7 +23,9 @@ DIR = Path(__file__).parent / "questions"
 
 @dataclass
 class Step:
-    """A command, and its answers. reason: why ours differs from theirs. end: the number of lines before the answers."""
+    """A command and its responses. `reason` says why ours differs, and `end` is the number of lines before the
+    responses.
+    """
 
     command: str
     end: int
@@ -75,12 +77,12 @@ def load() -> dict[str, Question]:
     }
 
 
-def save(name: str, answers: list[list[str]]) -> None:
-    """Replaces what Kubernetes answers to this question."""
+def save(name: str, responses: list[list[str]]) -> None:
+    """Replaces the recorded responses of Kubernetes to this question."""
     stem, _, number = name.partition("-")
     path = DIR / f"{stem}.txt"
     lines = path.read_text().splitlines()
     steps = parse(path.read_text())[int(number)].steps
-    for step, response in reversed(list(zip(steps, answers, strict=True))):
+    for step, response in reversed(list(zip(steps, responses, strict=True))):
         lines[step.end : step.end + len(step.theirs)] = [f"> {line}" for line in response]
     path.write_text("\n".join(lines) + "\n")

@@ -1,4 +1,4 @@
-"""Scenarios that few people meet: Jobs that shrink, and owner references with mistakes.
+"""Rare scenarios: Jobs that shrink, and invalid owner references.
 
 Their pods have a scheduling gate, so that only the scenario decides what becomes of them.
 """
@@ -20,7 +20,7 @@ async def _start_job(player: Player, **spec: object) -> None:
 
 
 async def _succeed(player: Player, selector: str = "") -> None:
-    """Ends the first of these pods."""
+    """Marks the first of these pods as succeeded."""
     pods, _ = await player.client.list_all("pods", player.namespace, label_selector=selector)
     name = min(pod["metadata"]["name"] for pod in pods)
     await player.client.patch_status("pods", name, {"status": {"phase": "Succeeded"}}, player.namespace)

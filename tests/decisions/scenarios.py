@@ -1,4 +1,4 @@
-"""Scenarios in which a control plane has to decide something. Each was chosen because a mistake in it was once made here."""
+"""Regression scenarios for the controllers and the scheduler. Each reproduces a bug that this project once had."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ spec:
 
 
 async def replaced_set(player: Player) -> None:
-    """A StatefulSet is created again while the pods of its predecessor still end."""
+    """A StatefulSet is created again while the pods of its predecessor are still terminating."""
     manifest = """
         apiVersion: apps/v1
         kind: StatefulSet
@@ -185,7 +185,7 @@ async def job_with_failures(player: Player) -> None:
 
 
 async def budget_of_adopted_pods(player: Player) -> None:
-    """A ReplicaSet adopts a pod that was there before. A budget counts on all its replicas."""
+    """A ReplicaSet adopts a pod that was there before. A PDB counts on all its replicas."""
     labels = "{app: web}"
     await player.create(f"""
         apiVersion: policy/v1
@@ -223,7 +223,7 @@ async def undone_rollout(player: Player) -> None:
 
 
 async def two_writers(player: Player) -> None:
-    """Somebody resizes the ReplicaSet of a Deployment, and takes a pod out of it by its labels."""
+    """A user resizes the ReplicaSet of a Deployment, and takes a pod out of it by its labels."""
     await player.create(DEPLOYMENT)
     await player.until("apps/v1/deployments", "web", _is_rolled_out(3))
     (found,), _ = await player.client.list_all("apps/v1/replicasets", player.namespace)

@@ -1,4 +1,4 @@
-"""Controllers and scheduler decide as those of Kubernetes, which record.py has recorded, also if they are restarted meanwhile."""
+"""The controllers and the scheduler match the recorded decisions of Kubernetes, even across restarts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.waiting import WAIT_S
 
 KUBERNETES = json.loads(RECORDED.read_text())
 CHANGED = {"create Pod": "Create Pod", "delete Pod": "Delete Pod"}
-"""Texts that are different since the recorded version."""
+"""Messages that have changed since the recorded version."""
 ADDED = ": Unused="
 """A condition that claims have since then."""
 REMEMBERED = (silent_node, job_with_failures)
@@ -68,7 +68,7 @@ async def play(cluster: AsyncLocalCluster, scenario: Scenario, kill_at: int = 0)
     After the request `kill_at`, all controllers are killed, whatever they do. New ones start PAUSE_S later.
     """
     name = scenario.__name__.replace("_", "-") + (f"-{kill_at}" if kill_at else "")
-    requests = cluster.traffic.requests
+    requests = cluster.fault_injector.requests
     requests.clear()
 
     async def replace_controllers() -> None:
@@ -107,7 +107,7 @@ def objects(lines: list[str]) -> list[str]:
     [each for each in SCENARIOS if each not in REMEMBERED],
     ids=lambda scenario: scenario.__name__,
 )
-def test_new_controllers_come_to_the_same_end(
+def test_restarted_controllers_converge_to_the_same_state(
     runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, runs: int
 ):
     """In each run, their predecessors are killed after a random one of their requests."""
@@ -118,13 +118,15 @@ def test_new_controllers_come_to_the_same_end(
         assert objects(found) == objects(recorded(scenario))
 
 
-def transcript(question: Question, answers: Iterable[list[str]]) -> list[str]:
-    return [line for step, response in zip(question.steps, answers, strict=True) for line in (step.command, *response)]
+def transcript(question: Question, responses: Iterable[list[str]]) -> list[str]:
+    return [
+        line for step, response in zip(question.steps, responses, strict=True) for line in (step.command, *response)
+    ]
 
 
 @pytest.mark.parametrize("name", QUESTIONS)
-def test_small_questions_are_answered_as_by_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
-    """Or otherwise, if there is a reason. Remove it when the answers are equal."""
+def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
+    """A question may differ for a stated reason. Remove the reason once the responses are equal."""
     question = QUESTIONS[name]
 
     async def ask() -> list[list[str]]:
@@ -132,8 +134,8 @@ def test_small_questions_are_answered_as_by_kubernetes(runner: asyncio.Runner, c
         async with player.in_namespace():
             return await Asker(player).ask(question)
 
-    answers = runner.run(ask())
-    assert transcript(question, answers) == transcript(question, (step.expected for step in question.steps)), (
+    responses = runner.run(ask())
+    assert transcript(question, responses) == transcript(question, (step.expected for step in question.steps)), (
         question.title
     )
     assert not [step.reason for step in question.steps if step.reason and step.ours == step.theirs], "no longer needed"

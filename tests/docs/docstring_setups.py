@@ -42,6 +42,11 @@ async with aiohttp.request("PATCH", url, json=site, headers={"Content-Type": "ap
 TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 
 SETUPS = {
+    "apiserver.cluster.handles": """
+import apiserver
+kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100"))
+""",
+    "apiserver.client.client": CLUSTER,
     "apiserver.cluster.sync": SITE,
     "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",
     "apiserver.diagnosis.history": CLUSTER,

@@ -1,10 +1,12 @@
-"""HorizontalPodAutoscalers: scale workloads to the number of pods that their metrics call for.
+"""The HorizontalPodAutoscaler (HPA) controller: scales workloads by their metrics.
 
-measurements   reads metrics from the metrics APIs
-replicas       computes the number of pods that one metric calls for
-proposals      does this for an entry of an autoscaler's spec.metrics
-limits         limits the number of pods, and how fast it changes
-autoscaler     the controller
+metrics_client  reads the metrics APIs
+replicas        the replica calculator: the replica count for one metric
+proposals       applies it to an entry of an HPA's spec.metrics
+limits          stabilization windows, scaling policies, and minimum and maximum replicas
+autoscaler      the controller
+
+Upstream: pkg/controller/podautoscaler.
 """
 
 from apiserver.controllers.autoscaling.autoscaler import HorizontalPodAutoscalerController

@@ -1,9 +1,9 @@
-"""The controller of HorizontalPodAutoscalers. Every PERIOD_S seconds, the first time PERIOD_S after it was created:
+"""The HPA control loop. It syncs each HorizontalPodAutoscaler every PERIOD_S, starting PERIOD_S after its creation.
 
-    read the scale ─► read the metrics ─► take the one that calls for the most pods ─► limits ─► set the scale, write the status
+    read the scale ─► read the metrics ─► take the highest proposal ─► apply limits ─► update the scale and the status
 
-If a metric cannot be read, the number of pods is not reduced.
-Source of the rules and texts: Kubernetes pkg/controller/podautoscaler/horizontal.go.
+If a metric cannot be read, the workload is not scaled down. Upstream, also for the messages:
+pkg/controller/podautoscaler/horizontal.go.
 """
 
 from __future__ import annotations
@@ -11,22 +11,22 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from apiserver.client import Object, ResourceName, ServerUnreachableError, discover, key_of, split_key
-from apiserver.controllers.autoscaling.limits import Past, limit
-from apiserver.controllers.autoscaling.measurements import Measurements
-from apiserver.controllers.autoscaling.proposals import FailedMetric, MetricProposal, Target, propose
-from apiserver.controllers.autoscaling.replicas import MetricError, Tolerance, Workload
-from apiserver.controllers.controller import Context, Controller
+from apiserver.controllers.autoscaling.limits import ScalingHistory, limit
+from apiserver.controllers.autoscaling.metrics_client import MetricsClient
+from apiserver.controllers.autoscaling.proposals import FailedMetric, MetricProposal, ScaleTarget, propose
+from apiserver.controllers.autoscaling.replicas import MetricError, ScaledWorkload, Tolerance
+from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.errors import StatusError
 from apiserver.objects.meta import LabelSelector, format_time, milli_value, parse_label_selector, set_condition
 
 AUTOSCALERS = "autoscaling/v2/horizontalpodautoscalers"
 PERIOD_S = 15.0
 ZERO = "ScaledToZero"
-"""The condition that tells a target without pods that the controller has scaled from one that a user has scaled."""
+"""The condition that distinguishes a target that the HPA scaled to zero from one that a user did."""
 
 
 class _Desired(NamedTuple):
-    """The desired number of pods. reason: for the event. metrics: the new status.currentMetrics."""
+    """The desired replica count, the reason for the Event, and the new status.currentMetrics."""
 
     replicas: int
     reason: str = ""
@@ -34,7 +34,7 @@ class _Desired(NamedTuple):
 
 
 class _StoppedError(Exception):
-    """The desired number of pods cannot be computed now. The conditions of the autoscaler say why."""
+    """The desired replica count cannot be computed now. The HPA's conditions say why."""
 
 
 def _is_scaled_to_zero(status: Object) -> bool:
@@ -49,23 +49,23 @@ def _works_without_pods(spec: Object) -> bool:
 class HorizontalPodAutoscalerController(Controller):
     """Keys are HorizontalPodAutoscalers."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._autoscalers = context.informers.informer(AUTOSCALERS)
         self._pods = context.informers.informer("pods")
         self._recorder = context.recorder("horizontal-pod-autoscaler")
-        self._measurements = Measurements(context.client)
-        self._past: dict[str, Past] = {}
+        self._metrics_client = MetricsClient(context.client)
+        self._histories: dict[str, ScalingHistory] = {}
         self._selectors: dict[str, LabelSelector] = {}
         self._resources: dict[tuple[str, str], ResourceName] = {}
         self._autoscalers.add_handler(on_add=self._added, on_delete=self._deleted)
 
     def _added(self, autoscaler: Object) -> None:
-        """Nothing else starts a reconcile: a changed autoscaler waits for the end of the period, too."""
+        """Schedules the first sync. Updates trigger none: a changed HPA waits for its next period."""
         self.queue.add_after(key_of(autoscaler), PERIOD_S, is_routine=True)
 
     def _deleted(self, autoscaler: Object) -> None:
-        self._past.pop(key_of(autoscaler), None)
+        self._histories.pop(key_of(autoscaler), None)
         self._selectors.pop(key_of(autoscaler), None)
 
     async def reconcile(self, key: str) -> None:
@@ -98,7 +98,7 @@ class HorizontalPodAutoscalerController(Controller):
         message = "the HPA controller was able to get the target's current scale"
         self._set(status, "AbleToScale", "True", "SucceededGetScale", message)
         current, now_s = scale["spec"].get("replicas", 0), self._clock.now_s()
-        past = self._past.setdefault(key, Past([(now_s, current)], []))
+        history = self._histories.setdefault(key, ScalingHistory([(now_s, current)], []))
         status["currentReplicas"] = current
         status["observedGeneration"] = autoscaler["metadata"].get("generation", 0)
         wanted = await self._choose(key, autoscaler, scale, status)
@@ -125,8 +125,8 @@ class HorizontalPodAutoscalerController(Controller):
             self._set(status, ZERO, "False", "NotScaledToZero", "the HPA controller did not scale the workload to zero")
         status["lastScaleTime"] = format_time(now_s)
         if spec.get("behavior") is not None:
-            past.changes[:] = [each for each in past.changes if each[0] > now_s - 3600]
-            past.changes.append((now_s, wanted.replicas - current))
+            history.changes[:] = [each for each in history.changes if each[0] > now_s - 3600]
+            history.changes.append((now_s, wanted.replicas - current))
 
     async def _choose(self, key: str, autoscaler: Object, scale: Object, status: Object) -> _Desired:
         """Computes the desired number of pods. Raises _StoppedError."""
@@ -142,13 +142,13 @@ class HorizontalPodAutoscalerController(Controller):
         if 0 < current < least:
             return _Desired(least, too_few)
         best, metrics = await self._evaluate(key, autoscaler, scale, status)
-        verdict = limit(self._past[key], spec, current, best.replicas, self._clock.now_s())
-        self._set(status, "AbleToScale", *verdict.able)
-        self._set(status, "ScalingLimited", *verdict.limited)
+        limited = limit(self._histories[key], spec, current, best.replicas, self._clock.now_s())
+        self._set(status, "AbleToScale", *limited.able)
+        self._set(status, "ScalingLimited", *limited.limited)
         reason = "All metrics below target" if current else too_few
         if best.replicas > current:
             reason = f"{best.metric} above target"
-        return _Desired(max(verdict.replicas, least), reason, metrics)
+        return _Desired(max(limited.replicas, least), reason, metrics)
 
     async def _evaluate(
         self, key: str, autoscaler: Object, scale: Object, status: Object
@@ -163,9 +163,9 @@ class HorizontalPodAutoscalerController(Controller):
         ))  # fmt: skip
         pods = [pod for pod in self._pods.list(namespace) if selector.matches(pod["metadata"].get("labels"))]
         replicas = scale["spec"].get("replicas", 0)
-        load = Workload(replicas, pods, self._clock.now_s(), tolerance)
+        load = ScaledWorkload(replicas, pods, self._clock.now_s(), tolerance)
         present = scale["status"].get("replicas", 0)
-        target = Target(namespace, load, present, str(selector), self._measurements, self._find_resource)
+        target = ScaleTarget(namespace, load, present, str(selector), self._metrics_client, self._find_resource)
         results = [await propose(target, metric) for metric in spec["metrics"]]
         proposals = [each for each in results if isinstance(each, MetricProposal)]
         failed = [each for each in results if isinstance(each, FailedMetric)]
@@ -186,7 +186,9 @@ class HorizontalPodAutoscalerController(Controller):
         return best, metrics
 
     def _select(self, key: str, autoscaler: Object, scale: Object, status: Object) -> LabelSelector:
-        """The selector of the target's pods. Raises _StoppedError if it has none, or if another autoscaler has the same pods."""
+        """Returns the target's pod selector. Raises _StoppedError if it has none, or if another HPA selects the same
+        pods.
+        """
         text = scale["status"].get("selector", "")
         if not text:
             self._recorder.event(autoscaler, "Warning", "SelectorRequired", "selector is required")

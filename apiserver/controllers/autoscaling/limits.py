@@ -1,8 +1,8 @@
-"""Limits the number of pods that an autoscaler sets, and how fast it changes.
+"""HPA scaling behavior: stabilization windows, scaling policies, and minimum and maximum replicas.
 
     wanted ─► stabilize: also use recent recommendations ─► rate: apply the policies of spec.behavior ─► min and max
 
-Source of the rules and texts: Kubernetes pkg/controller/podautoscaler/horizontal.go.
+Upstream, also for the messages: pkg/controller/podautoscaler/horizontal.go.
 """
 
 from __future__ import annotations
@@ -14,39 +14,38 @@ from typing import NamedTuple
 from apiserver.client import Object
 
 DOWN_WINDOW_S = 300
-"""The number is reduced only if the metrics have called for fewer pods during this time, unless spec.behavior names another."""
+"""The default stabilization window for scaling down, in seconds."""
 _LONGEST_S = 3600
 _LEAST_LIMIT = 4
 """Without spec.behavior, a workload may at most double, or get this many pods."""
 
 
-class Past(NamedTuple):
-    """The history of an autoscaler. Times are in seconds since the epoch.
+class ScalingHistory(NamedTuple):
+    """The history of an HPA. Times are in seconds since the epoch.
 
-    wanted: (time, number of pods that the metrics called for). changes: (time, number of pods added; negative if removed).
+    Attributes:
+        wanted: The recommendations, as (time, replicas).
+        changes: The scale events, as (time, replicas added). Negative numbers are removals.
     """
 
     wanted: list[tuple[float, int]]
     changes: list[tuple[float, int]]
 
 
-class Verdict(NamedTuple):
-    """replicas: the number of pods that is allowed now.
-
-    able, limited: (status, reason, message) of the conditions AbleToScale and ScalingLimited.
-    """
+class LimitedReplicas(NamedTuple):
+    """The replica count that is allowed now, and (status, reason, message) of AbleToScale and ScalingLimited."""
 
     replicas: int
     able: tuple[str, str, str]
     limited: tuple[str, str, str]
 
 
-def limit(past: Past, spec: Object, current: int, wanted: int, now_s: float) -> Verdict:
-    """Applies the limits to `wanted`, and adds it to `past`. spec: of the autoscaler."""
+def limit(history: ScalingHistory, spec: Object, current: int, wanted: int, now_s: float) -> LimitedReplicas:
+    """Applies the limits of an HPA's spec to `wanted`, and records it in `history`."""
     behavior = spec.get("behavior")
-    past.wanted[:] = [each for each in past.wanted if each[0] > now_s - _LONGEST_S]
-    stable = _stabilize(past, behavior, current, wanted, now_s)
-    past.wanted.append((now_s, wanted))
+    history.wanted[:] = [each for each in history.wanted if each[0] > now_s - _LONGEST_S]
+    stable = _stabilize(history, behavior, current, wanted, now_s)
+    history.wanted.append((now_s, wanted))
     able = ("True", "ReadyForNewScale", "recommended size matches current size")
     if stable != wanted:
         comparison = "lower"
@@ -60,13 +59,13 @@ def limit(past: Past, spec: Object, current: int, wanted: int, now_s: float) -> 
             f"recent recommendations were {comparison} than current one, applying the {chosen} recent recommendation"
         )
         able = ("True", reason, message)
-    allowed, reason, message = _bound(past, spec, current, stable, now_s)
-    return Verdict(allowed, able, ("False" if allowed == stable else "True", reason, message))
+    allowed, reason, message = _bound(history, spec, current, stable, now_s)
+    return LimitedReplicas(allowed, able, ("False" if allowed == stable else "True", reason, message))
 
 
-def _stabilize(past: Past, behavior: Object | None, current: int, wanted: int, now_s: float) -> int:
+def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, wanted: int, now_s: float) -> int:
     def recent(window_s: float) -> list[int]:
-        return [wanted, *(replicas for at_s, replicas in past.wanted if at_s > now_s - window_s)]
+        return [wanted, *(replicas for at_s, replicas in history.wanted if at_s > now_s - window_s)]
 
     if behavior is None:
         return max(recent(DOWN_WINDOW_S))
@@ -76,7 +75,7 @@ def _stabilize(past: Past, behavior: Object | None, current: int, wanted: int, n
     return min(max(current, least), most)
 
 
-def _bound(past: Past, spec: Object, current: int, wanted: int, now_s: float) -> tuple[int, str, str]:
+def _bound(history: ScalingHistory, spec: Object, current: int, wanted: int, now_s: float) -> tuple[int, str, str]:
     """Returns (replicas, reason, message)."""
     least = spec.get("minReplicas", 1)
     most = spec["maxReplicas"]
@@ -84,7 +83,7 @@ def _bound(past: Past, spec: Object, current: int, wanted: int, now_s: float) ->
     if wanted > current:
         rate = max(2 * current, _LEAST_LIMIT)
         if behavior is not None:
-            rate = max(_limit_rate(past, behavior["scaleUp"], current, now_s, 1), current)
+            rate = max(_limit_rate(history, behavior["scaleUp"], current, now_s, 1), current)
         if most > rate and wanted > rate:
             return rate, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
         if wanted > most:
@@ -92,7 +91,7 @@ def _bound(past: Past, spec: Object, current: int, wanted: int, now_s: float) ->
     elif wanted < current:
         rate = least
         if behavior is not None:
-            rate = min(_limit_rate(past, behavior["scaleDown"], current, now_s, -1), current)
+            rate = min(_limit_rate(history, behavior["scaleDown"], current, now_s, -1), current)
         if least < rate and wanted < rate:
             return rate, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
         if wanted < least:
@@ -100,7 +99,7 @@ def _bound(past: Past, spec: Object, current: int, wanted: int, now_s: float) ->
     return wanted, "DesiredWithinRange", "the desired count is within the acceptable range"
 
 
-def _limit_rate(past: Past, rules: Object, current: int, now_s: float, direction: int) -> int:
+def _limit_rate(history: ScalingHistory, rules: Object, current: int, now_s: float, direction: int) -> int:
     """The number of pods that the policies allow at most (direction 1), or at least (-1)."""
     chosen = rules.get("selectPolicy") or "Max"
     if chosen == "Disabled":
@@ -108,10 +107,10 @@ def _limit_rate(past: Past, rules: Object, current: int, now_s: float, direction
     limits = []
     for policy in rules["policies"]:
         since_s = now_s - policy["periodSeconds"]
-        before = current - sum(change for at_s, change in past.changes if at_s > since_s)
+        before = current - sum(change for at_s, change in history.changes if at_s > since_s)
         if policy["type"] == "Pods":
             limits.append(before + direction * policy["value"])
-        else:  # a few percent of a small number have to change something
+        else:  # round outwards, so that a small percentage still has an effect
             rounded: Callable[[float], int] = math.ceil if direction > 0 else math.floor
             limits.append(rounded(before * (100 + direction * policy["value"]) / 100))
     return max(limits) if (chosen == "Max") == (direction > 0) else min(limits)

@@ -1,6 +1,6 @@
-"""Computes the number of pods that an entry of an autoscaler's spec.metrics calls for, and its entry in the status.
+"""Computes the replica proposal and the status entry for one entry of an HPA's spec.metrics.
 
-Source of the texts: Kubernetes pkg/controller/podautoscaler/horizontal.go.
+Upstream, also for the messages: pkg/controller/podautoscaler/horizontal.go.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from apiserver.client import Object, ResourceName
-from apiserver.controllers.autoscaling.measurements import Measurements
+from apiserver.controllers.autoscaling.metrics_client import MetricsClient
 from apiserver.controllers.autoscaling.replicas import (
     MetricError,
     Proposal,
-    Workload,
+    ScaledWorkload,
     by_average,
     by_share,
     by_total,
@@ -23,22 +23,22 @@ from apiserver.controllers.autoscaling.replicas import (
 from apiserver.objects.meta import format_quantity, go_label_selector, label_selector_of, milli_value
 
 
-class Target(NamedTuple):
+class ScaleTarget(NamedTuple):
     """The workload that is scaled, and where its metrics come from."""
 
     namespace: str
-    load: Workload
+    load: ScaledWorkload
     # The number of pods in its status.
     current: int
-    # Of its pods, as text.
+    # The pod selector, as a string.
     selector: str
-    measurements: Measurements
+    metrics_client: MetricsClient
     # (apiVersion, kind) → the resource's names. Raises MetricError.
     find_resource: Callable[[str, str], Awaitable[ResourceName]]
 
 
 class MetricProposal(NamedTuple):
-    """The number of pods that a metric calls for. metric: its name for users. status: its entry in status.currentMetrics."""
+    """A metric's proposed replica count, its display name, and its entry in status.currentMetrics."""
 
     replicas: int
     metric: str
@@ -46,15 +46,15 @@ class MetricProposal(NamedTuple):
 
 
 class FailedMetric(NamedTuple):
-    """A metric that could not be read. reason, message: for the event and the condition. summary: names the metric's type too."""
+    """An unreadable metric: the reason and message for the Event and condition, and a summary with the metric's type."""
 
     reason: str
     message: str
     summary: str
 
 
-async def propose(target: Target, metric: Object) -> MetricProposal | FailedMetric:
-    """metric: an entry of spec.metrics, with defaults."""
+async def propose(target: ScaleTarget, metric: Object) -> MetricProposal | FailedMetric:
+    """Evaluates one defaulted entry of spec.metrics."""
     kind = metric["type"]
     field = kind[0].lower() + kind[1:]
     source = metric[field]
@@ -82,14 +82,14 @@ _Proposed = tuple[Proposal, str, Object]
 """(the proposal, the metric's name for users, the fields that identify it in the status)"""
 
 
-async def _propose_resource(target: Target, source: Object) -> _Proposed:
+async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
     resource = source["name"]
     container = source.get("container", "")
     wanted = source["target"]
     identity = {"name": resource, **({"container": container} if container else {})}
     what = "usage" if "averageValue" in wanted else "utilization"
     try:
-        samples = await target.measurements.of_resource(target.namespace, target.selector, resource, container)
+        samples = await target.metrics_client.of_resource(target.namespace, target.selector, resource, container)
         if what == "usage":
             average = milli_value(wanted["averageValue"])
             proposal = by_average(target.load, samples, average, is_cpu=resource == "cpu")
@@ -102,23 +102,23 @@ async def _propose_resource(target: Target, source: Object) -> _Proposed:
     return proposal, f"{kind} utilization (percentage of request)", identity
 
 
-async def _propose_pods(target: Target, source: Object) -> _Proposed:
+async def _propose_pods(target: ScaleTarget, source: Object) -> _Proposed:
     metric = source["metric"]
-    samples = await target.measurements.of_pods(
-        target.namespace, target.selector, metric["name"], _text(metric.get("selector"))
+    samples = await target.metrics_client.of_pods(
+        target.namespace, target.selector, metric["name"], _selector_query(metric.get("selector"))
     )
     proposal = by_average(target.load, samples, milli_value(source["target"]["averageValue"]))
     return proposal, f"pods metric {metric['name']}", {"metric": metric}
 
 
-async def _propose_object(target: Target, source: Object) -> _Proposed:
+async def _propose_object(target: ScaleTarget, source: Object) -> _Proposed:
     metric = source["metric"]
     described = source["describedObject"]
     wanted = source["target"]
     try:
         resource = await target.find_resource(described.get("apiVersion", "v1"), described["kind"])
-        usage = await target.measurements.of_object(
-            target.namespace, resource, described, metric["name"], _text(metric.get("selector"))
+        usage = await target.metrics_client.of_object(
+            target.namespace, resource, described, metric["name"], _selector_query(metric.get("selector"))
         )
     except MetricError as error:
         prefix = "" if _is_total(wanted) else f"failed to get {metric['name']} object metric: "
@@ -127,10 +127,10 @@ async def _propose_object(target: Target, source: Object) -> _Proposed:
     return proposal, f"{described['kind']} metric {metric['name']}", {"metric": metric, "describedObject": described}
 
 
-async def _propose_external(target: Target, source: Object) -> _Proposed:
+async def _propose_external(target: ScaleTarget, source: Object) -> _Proposed:
     metric, selector = source["metric"], source["metric"].get("selector")
     try:
-        usage = await target.measurements.of_external(target.namespace, metric["name"], _text(selector))
+        usage = await target.metrics_client.of_external(target.namespace, metric["name"], _selector_query(selector))
     except MetricError as error:
         where = f"{target.namespace}/{metric['name']}/{go_label_selector(selector)}"
         text = f"failed to get {metric['name']} external metric: unable to get external metric {where}: {error}"
@@ -142,7 +142,7 @@ async def _propose_external(target: Target, source: Object) -> _Proposed:
     )
 
 
-_PROPOSALS: Mapping[str, Callable[[Target, Object], Awaitable[_Proposed]]] = {
+_PROPOSALS: Mapping[str, Callable[[ScaleTarget, Object], Awaitable[_Proposed]]] = {
     "Resource": _propose_resource,
     "ContainerResource": _propose_resource,
     "Pods": _propose_pods,
@@ -156,12 +156,12 @@ def _is_total(wanted: Object) -> bool:
     return "value" in wanted and wanted["type"] == "Value"
 
 
-def _propose_value(target: Target, wanted: Object, usage: int) -> Proposal:
+def _propose_value(target: ScaleTarget, wanted: Object, usage: int) -> Proposal:
     if _is_total(wanted):
         return by_total(target.load, usage, milli_value(wanted["value"]))
     return by_share(target.load._replace(replicas=target.current), usage, milli_value(wanted["averageValue"]))
 
 
-def _text(selector: Object | None) -> str:
+def _selector_query(selector: Object | None) -> str:
     """The selector for a query; "" if there is none."""
     return str(label_selector_of(selector)) if selector else ""

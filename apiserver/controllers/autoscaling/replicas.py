@@ -1,4 +1,4 @@
-"""Computes the number of pods that one metric calls for. Values are in thousandths.
+"""The HPA's replica calculator: computes the desired replica count for one metric. Values are in milli-units.
 
     usage ÷ target = ratio ──► about 1: as many as there are
                           └──► else: ratio × pods, rounded up
@@ -7,7 +7,7 @@ Pods that have no sample, or have just started, are left out first. If the other
 is then assumed to use exactly its target; if they call for more, the pods left out are assumed to use nothing. If that reverses
 the direction, the number stays as it is.
 
-Source of the rules and texts: Kubernetes pkg/controller/podautoscaler/replica_calculator.go.
+Upstream, also for the messages: pkg/controller/podautoscaler/replica_calculator.go.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from apiserver.controllers.pods import long_running_containers
 from apiserver.objects.meta import milli_value, parse_time
 
 START_S = 300.0
-"""A pod's use of CPU does not count while it starts: as long as it is not ready, up to this time."""
+"""The CPU initialization period: an unready pod's CPU usage is ignored for up to this many seconds."""
 FIRST_READY_S = 30.0
 """A pod that became unready within this time after its start was never ready."""
 
@@ -49,15 +49,15 @@ class Tolerance(NamedTuple):
 
 
 class Proposal(NamedTuple):
-    """usage: for the status: the average per pod, or the total. percent: the usage in percent of the pods' requests."""
+    """A replica count, with the usage for the status (average per pod, or total) and its percentage of the requests."""
 
     replicas: int
     usage: int
     percent: int | None = None
 
 
-class Workload(NamedTuple):
-    """replicas: as the scale's spec says. pods: those that its selector matches."""
+class ScaledWorkload(NamedTuple):
+    """The replica count in the scale's spec, and the pods that its selector matches."""
 
     replicas: int
     pods: Objects
@@ -71,8 +71,8 @@ class _Usage(NamedTuple):
     percent: int | None = None
 
 
-def by_average(load: Workload, samples: Mapping[str, Sample], target: int, *, is_cpu: bool = False) -> Proposal:
-    """The pods should use `target` on average. samples: by name of the pod. Raises MetricError."""
+def by_average(load: ScaledWorkload, samples: Mapping[str, Sample], target: int, *, is_cpu: bool = False) -> Proposal:
+    """Proposes replicas for the average value `target`. `samples` are by pod name. Raises MetricError."""
 
     def measure(values: Mapping[str, int]) -> _Usage:
         average = sum(values.values()) // len(values)
@@ -82,9 +82,9 @@ def by_average(load: Workload, samples: Mapping[str, Sample], target: int, *, is
 
 
 def by_utilization(
-    load: Workload, samples: Mapping[str, Sample], resource: str, target: int, *, container: str = ""
+    load: ScaledWorkload, samples: Mapping[str, Sample], resource: str, target: int, *, container: str = ""
 ) -> Proposal:
-    """All pods together should use `target` percent of what they request. Raises MetricError."""
+    """Proposes replicas for an average utilization of `target` percent of the requests. Raises MetricError."""
 
     def measure(values: Mapping[str, int]) -> _Usage:
         requested = sum(requests[name] for name in values)
@@ -100,8 +100,8 @@ def by_utilization(
     )
 
 
-def by_total(load: Workload, usage: int, target: int) -> Proposal:
-    """The metric should have the value `target`, and is assumed to be proportional to the number of pods. Raises MetricError."""
+def by_total(load: ScaledWorkload, usage: int, target: int) -> Proposal:
+    """Proposes replicas for the total value `target`, assumed proportional to the number of pods. Raises MetricError."""
     ratio = usage / target
     if not load.replicas:
         return Proposal(math.ceil(ratio), usage)
@@ -112,8 +112,8 @@ def by_total(load: Workload, usage: int, target: int) -> Proposal:
     return Proposal(math.ceil(ratio * ready), usage)
 
 
-def by_share(load: Workload, usage: int, target: int) -> Proposal:
-    """Each pod should have `target` of the metric's value. load.replicas: how many pods there are."""
+def by_share(load: ScaledWorkload, usage: int, target: int) -> Proposal:
+    """Proposes replicas so that each pod has a share `target` of the total. `load.replicas` is the current count."""
     if not load.replicas:
         return Proposal(math.ceil(usage / target), usage)
     is_near = load.tolerance.covers(usage / (target * load.replicas))
@@ -121,14 +121,16 @@ def by_share(load: Workload, usage: int, target: int) -> Proposal:
 
 
 def _by_pods(
-    load: Workload,
+    load: ScaledWorkload,
     samples: Mapping[str, Sample],
     measure: Callable[[Mapping[str, int]], _Usage],
     target_of: Callable[[str], int],
     *,
     is_cpu: bool,
 ) -> Proposal:
-    """measure: computes the usage from the values by pod name. target_of: the value that a pod should have."""
+    """Proposes replicas from per-pod samples. `measure` aggregates values by pod name; `target_of` gives a pod's
+    target.
+    """
     _check_pods(load)
     counted, starting, missing = _sort(load, samples, is_cpu=is_cpu)
     values = {name: samples[name].value for name in counted}
@@ -149,8 +151,10 @@ def _by_pods(
     return unchanged._replace(replicas=replicas)
 
 
-def _sort(load: Workload, samples: Mapping[str, Sample], *, is_cpu: bool) -> tuple[list[str], list[str], list[str]]:
-    """The names of pods that count, that are starting, and that have no sample. Ending pods are left out."""
+def _sort(
+    load: ScaledWorkload, samples: Mapping[str, Sample], *, is_cpu: bool
+) -> tuple[list[str], list[str], list[str]]:
+    """The names of pods that count, that are starting, and that have no sample. Terminating and failed pods are omitted."""
     counted: list[str] = []
     starting: list[str] = []
     missing: list[str] = []
@@ -179,7 +183,7 @@ def _is_starting(pod: Object, sample: Sample, now_s: float) -> bool:
     return ready["status"] == "False" and started_s + FIRST_READY_S > changed_s
 
 
-def _check_pods(load: Workload) -> None:
+def _check_pods(load: ScaledWorkload) -> None:
     if not load.pods:
         raise MetricError("no pods returned by selector while calculating replica count")
 

@@ -1,11 +1,13 @@
-"""Connects a cluster to a cloud, whose instances are nodes, and which has load balancers for Services.
+"""The cloud controllers and cloud providers: node instances, load balancers and routes.
 
-interface           the Cloud protocol, which a cloud has to implement
-node_controllers    initialise nodes, and delete those whose instance is gone
+interface           the Cloud protocol, which a cloud provider implements
+node_controllers    initialize nodes, and delete those whose instance is gone
 load_balancers      creates and deletes the load balancers of Services
-routes              creates and deletes the routes to the pods of each node
-simulated           the cloud of simulated nodes
-local               the cloud of real nodes on this machine; starts and stops them with their Node objects
+routes              creates and deletes the routes to each node's pod CIDR
+simulated           the provider for simulated nodes
+local               the provider for real nodes on the local host; starts and stops them with their Node objects
+
+Upstream: cloud-controller-manager, k8s.io/cloud-provider.
 """
 
 from __future__ import annotations
@@ -13,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from apiserver.controllers import Context, Controller
-from apiserver.controllers.clouds.interface import Cloud, Instance, Route
+from apiserver.controllers import Controller, ControllerContext
+from apiserver.controllers.clouds.interface import Cloud, CloudRoute, Instance
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
 from apiserver.controllers.clouds.local import SCHEME as LOCAL_SCHEME
 from apiserver.controllers.clouds.local import LocalCloud, LocalInstanceController
@@ -26,8 +28,10 @@ from apiserver.controllers.clouds.node_controllers import (
 from apiserver.controllers.clouds.routes import RouteController
 from apiserver.controllers.clouds.simulated import simulated_cloud
 
+__all__ = ["Cloud", "Instance", "CloudRoute", "cloud_controllers"]
 
-def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[Context], Controller]]:
+
+def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], Controller]]:
     """The controllers that cloud-controller-manager runs, by its names, for `ControllerManager(others=…)`."""
     return {
         "cloud-node-controller": partial(CloudNodeController, cloud=cloud),

@@ -1,7 +1,6 @@
-"""The interface between the cluster and a cloud. To support another cloud, implement the class Cloud.
+"""The cloud provider interface. To support another cloud, implement `Cloud`.
 
-Methods may be called again for what is already done. If one raises, it is called again later. Compare k8s.io/cloud-provider,
-cloud.go.
+Methods must be idempotent. One that raises is retried later. Upstream: k8s.io/cloud-provider, cloud.go.
 """
 
 from __future__ import annotations
@@ -13,10 +12,12 @@ from apiserver.client import Object
 
 
 class Instance(NamedTuple):
-    """A machine of the cloud that is a node.
+    """The cloud instance that backs a node.
 
-    provider_id: "CLOUD://…", unique. addresses: as in the status of a Node; empty: those that the kubelet reports are kept.
-    is_running: False if it was shut down and may be started again.
+    Attributes:
+        provider_id: A unique ID, "CLOUD://…".
+        addresses: The addresses for the Node's status. If empty, those that the kubelet reports are kept.
+        is_running: False if the instance is shut down and may be started again.
     """
 
     provider_id: str
@@ -27,7 +28,7 @@ class Instance(NamedTuple):
     is_running: bool = True
 
 
-class Route(NamedTuple):
+class CloudRoute(NamedTuple):
     """Sends packets for the addresses in `pod_range` (CIDR) to a node."""
 
     node: str
@@ -35,7 +36,7 @@ class Route(NamedTuple):
 
 
 class Cloud(Protocol):
-    """has_routes: whether nodes need routes of the cloud to reach each other's pods. If not, no method for routes is called."""
+    """A cloud provider. Its route methods are called only if `has_routes` says that pod traffic needs cloud routes."""
 
     has_routes: bool = False
 
@@ -49,13 +50,13 @@ class Cloud(Protocol):
         """
 
     async def delete_load_balancer(self, service: Object) -> None:
-        """Deletes it, if it exists."""
+        """Deletes the Service's load balancer, if it exists."""
 
-    async def list_routes(self) -> list[Route]:
+    async def list_routes(self) -> list[CloudRoute]:
         return []
 
-    async def create_route(self, route: Route) -> None:
+    async def create_route(self, route: CloudRoute) -> None:
         return
 
-    async def delete_route(self, route: Route) -> None:
+    async def delete_route(self, route: CloudRoute) -> None:
         return

@@ -1,13 +1,13 @@
-"""Creates, updates and deletes the load balancer of each Service of type LoadBalancer.
+"""The service controller: manages the cloud load balancer of each Service of type LoadBalancer.
 
 A finalizer keeps a deleted Service until its load balancer is deleted. Services with a loadBalancerClass are left to other
-controllers. Source of the rules: k8s.io/cloud-provider, controllers/service.
+controllers. Upstream: k8s.io/cloud-provider, controllers/service.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, find_condition, is_deleting
-from apiserver.controllers import Context, Controller, set_finalizer
+from apiserver.controllers import Controller, ControllerContext, set_finalizer
 from apiserver.controllers.clouds.interface import Cloud
 
 NODES = "nodes"
@@ -19,7 +19,7 @@ EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 class LoadBalancerController(Controller):
     """Keys are Services."""
 
-    def __init__(self, context: Context, cloud: Cloud) -> None:
+    def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context, base_delay_s=5.0, max_delay_s=300.0)
         self._cloud = cloud
         self._recorder = context.recorder("service-controller")
@@ -84,6 +84,6 @@ def _wants_balancer(service: Object) -> bool:
 
 
 def _takes_traffic(node: Object) -> bool:
-    """Includes nodes that are not ready at the moment, because their pods may still answer."""
+    """Whether the node is a load balancer backend. Unready nodes are, because their pods may still respond."""
     is_excluded = EXCLUDED in (node["metadata"].get("labels") or {})
     return not is_deleting(node) and not is_excluded and find_condition(node, "Ready") is not None

@@ -1,4 +1,4 @@
-"""The cloud of real nodes on this machine. Its load balancers listen on loopback addresses, and forward connections to Services.
+"""The cloud provider for real nodes on the local host. Its load balancers forward from loopback addresses.
 
 A load balancer has an address of its own, such as 127.0.1.1. It listens on the Service's ports, and also on their node ports,
 because ordinary users may not listen on ports below 1024: a Service on port 80 is then reached at http://127.0.1.1:NODEPORT.
@@ -15,7 +15,7 @@ from ipaddress import IPv4Network
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.controllers import Context, Controller, delete_object
+from apiserver.controllers import Controller, ControllerContext, delete_object
 from apiserver.controllers.clouds.interface import Cloud, Instance
 from apiserver.protocols.forwarding import forward, open_port
 
@@ -25,14 +25,14 @@ PODS = "pods"
 ADDRESSES = "127.0.1.0/24"
 SCHEME = "local://"
 RETRY_AFTER_S = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
-"""Waits before further attempts to connect. A program often listens only a moment after its pod is ready."""
+"""The backoff between connection attempts. A process often starts to listen just after its pod is ready."""
 
 Ports = tuple[tuple[int, int, str], ...]
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Balancer(NamedTuple):
-    """address: the loopback address. leads_to: the Service's cluster IP, and (port, node port or 0, protocol) of each port."""
+    """A load balancer: its loopback address, and the Service's cluster IP and (port, node port or 0, protocol) tuples."""
 
     address: str
     leads_to: tuple[str, Ports]
@@ -40,9 +40,12 @@ class Balancer(NamedTuple):
 
 
 class LocalCloud(Cloud):
-    """lost: names of nodes that have ended for good. connect: connects to an address and port in the pods' network.
+    """The local cloud provider. It has no routes, because all pods are on one bridge.
 
-    connect_datagrams: the same for UDP; None: load balancers have no UDP ports. There are no routes: all pods are on one bridge.
+    Args:
+        lost: The names of the nodes that have stopped permanently.
+        connect: Opens a TCP connection to an address and port in the pod network.
+        connect_datagrams: The same for UDP. With None, load balancers have no UDP ports.
     """
 
     def __init__(
@@ -67,13 +70,14 @@ class LocalCloud(Cloud):
         name = (node["spec"].get("providerID") or node["metadata"]["name"]).removeprefix(SCHEME)
         if name in self._lost:
             return None
-        return Instance(SCHEME + name, type="program", zone="local", region="local")
+        return Instance(SCHEME + name, type="process", zone="local", region="local")
 
     # Load balancers ---------------------------------------------------------------------------------------------------
 
     async def ensure_load_balancer(self, service: Object, nodes: Sequence[Object]) -> list[Object]:
-        """Raises OSError if the ports are not free on any address. The Service distributes the connections to pods, so `nodes` is
-        not used.
+        """Listens on the Service's ports. Raises OSError if they are not free on any address.
+
+        The Service distributes the connections to pods, so `nodes` is unused.
         """
         uid, cluster_ip = service["metadata"]["uid"], service["spec"]["clusterIP"]
         leads_to = cluster_ip, self._read_ports(service)
@@ -99,7 +103,7 @@ class LocalCloud(Cloud):
         self._close(service["metadata"]["uid"])
 
     async def _reach(self, address: str, port: int) -> Connection:
-        """Connects to a Service. Repeats rejected attempts for three seconds. Raises OSError."""
+        """Connects to a Service, and retries refused connections for three seconds. Raises OSError."""
         for delay in RETRY_AFTER_S:
             with suppress(ConnectionRefusedError):
                 return await self._connect(address, port)
@@ -137,7 +141,7 @@ def _addresses(wanted: str) -> Iterator[str]:
 
 
 class LocalInstanceController(Controller):
-    """Starts and stops real nodes on this machine. Keys are nodes.
+    """Starts and stops real nodes on the local host. Keys are nodes.
 
     kubectl create -f node.yaml     starts the node, if spec.providerID is local://NAME
     kubectl delete node NAME        stops the node; controllers replace its pods on other nodes
@@ -149,7 +153,7 @@ class LocalInstanceController(Controller):
 
     def __init__(
         self,
-        context: Context,
+        context: ControllerContext,
         instances: Container[str],
         start: Callable[[str], object],
         end: Callable[[str], Awaitable[object]],
@@ -170,7 +174,7 @@ class LocalInstanceController(Controller):
             self._start(key)
 
     async def _delete_pods(self, node: str) -> None:
-        """Deletes the node's pods, which have ended with it. Otherwise Kubernetes waits 40 s, in case the node returns."""
+        """Deletes the pods of a stopped node. Otherwise PodGC would wait 40 s, in case the node returns."""
         pods: list[Object] = (await self._client.list_all(PODS, field_selector=f"spec.nodeName={node}"))[0]
         for pod in pods:
             await delete_object(self._client, PODS, pod, grace_period_s=0)

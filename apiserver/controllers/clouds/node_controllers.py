@@ -1,13 +1,13 @@
-"""Controllers that compare the nodes with the instances of a cloud.
+"""The cloud node controllers: initialize nodes from their instances, and delete nodes whose instance is gone.
 
 A kubelet registers its node with the taint UNINITIALIZED, which keeps pods away until the node has the data of its instance.
-Source of the rules: k8s.io/cloud-provider, controllers/node and controllers/nodelifecycle.
+Upstream: k8s.io/cloud-provider, controllers/node and controllers/nodelifecycle.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, is_ready
-from apiserver.controllers import Context, Controller, ObjectController
+from apiserver.controllers import Controller, ControllerContext, ObjectController
 from apiserver.controllers.clouds.interface import Cloud, Instance
 from apiserver.errors import ignoring
 
@@ -23,7 +23,7 @@ class CloudNodeController(ObjectController):
     resource = NODES
     workers = 4
 
-    def __init__(self, context: Context, cloud: Cloud) -> None:
+    def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
         self._cloud = cloud
 
@@ -41,7 +41,7 @@ class CloudNodeController(ObjectController):
 
 
 class CloudNodeLifecycleController(ObjectController):
-    """Deletes those whose instance is gone, and taints those whose instance is shut down.
+    """Deletes nodes whose instance is gone, and taints those whose instance is shut down.
 
     Asks the cloud only for nodes that are not ready, every CHECK_S.
     """
@@ -49,7 +49,7 @@ class CloudNodeLifecycleController(ObjectController):
     resource = NODES
     workers = 4
 
-    def __init__(self, context: Context, cloud: Cloud) -> None:
+    def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
         self._cloud = cloud
         self._recorder = context.recorder("cloud-node-lifecycle-controller")

@@ -1,13 +1,13 @@
-"""Creates a route to the pods of each node, in clouds that need such routes, and deletes unneeded ones.
+"""The route controller: maintains a cloud route to each node's pod CIDR, in clouds that need routes.
 
-Source of the rules: k8s.io/cloud-provider, controllers/route.
+Upstream: k8s.io/cloud-provider, controllers/route.
 """
 
 from __future__ import annotations
 
 from apiserver.client import Object, find_condition
-from apiserver.controllers import Context, Controller
-from apiserver.controllers.clouds.interface import Cloud, Route
+from apiserver.controllers import Controller, ControllerContext
+from apiserver.controllers.clouds.interface import Cloud, CloudRoute
 from apiserver.errors import ignoring
 from apiserver.objects.meta import format_time
 
@@ -21,7 +21,7 @@ class RouteController(Controller):
 
     workers = 1
 
-    def __init__(self, context: Context, cloud: Cloud) -> None:
+    def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
         self._cloud = cloud
         self._nodes = context.informers.informer(NODES)
@@ -36,7 +36,7 @@ class RouteController(Controller):
         self.queue.add_after(ALL, CHECK_S, is_routine=True)
         nodes = self._nodes.list()
         wanted = {
-            Route(node["metadata"]["name"], pods) for node in nodes for pods in node["spec"].get("podCIDRs") or ()
+            CloudRoute(node["metadata"]["name"], pods) for node in nodes for pods in node["spec"].get("podCIDRs") or ()
         }
         existing = set(await self._cloud.list_routes())
         for route in sorted(existing - wanted):

@@ -1,6 +1,6 @@
-"""The cloud of simulated nodes. It gives each Service of type LoadBalancer an address, at which nothing listens.
+"""The cloud provider for simulated nodes. It gives each LoadBalancer Service an address where nothing listens.
 
-It is a part of kube-controller-manager here, but its writes name cloud-controller-manager, as those of other clouds do.
+It runs in the controller manager, but writes with the user agent of cloud-controller-manager, as other providers do.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from ipaddress import IPv4Network
 
 from apiserver.client import Client, Object, key_of
-from apiserver.controllers import Context, Controller
+from apiserver.controllers import Controller, ControllerContext
 from apiserver.controllers.clouds.interface import Cloud, Instance
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
 
@@ -18,10 +18,10 @@ ADDRESSES = IPv4Network("192.0.2.0/24")
 USER_AGENT = "cloud-controller-manager/kvcluster"
 
 
-def simulated_cloud() -> dict[str, Callable[[Context], Controller]]:
-    """Its controllers, for `ControllerManager(others=…)`."""
+def simulated_cloud() -> dict[str, Callable[[ControllerContext], Controller]]:
+    """Returns the provider's controllers, for `ControllerManager(others=…)`."""
 
-    def build(context: Context) -> Controller:
+    def build(context: ControllerContext) -> Controller:
         own = context.acting_as(USER_AGENT)
         return LoadBalancerController(own, SimulatedCloud(own.client))
 
@@ -29,7 +29,7 @@ def simulated_cloud() -> dict[str, Callable[[Context], Controller]]:
 
 
 class SimulatedCloud(Cloud):
-    """client: to find the addresses that Services have already."""
+    """Allocates load balancer addresses. It lists Services to find those that are already in use."""
 
     def __init__(self, client: Client) -> None:
         self._client = client

@@ -1,10 +1,10 @@
-"""How much of a device's capacity a request consumes.
+"""DRA consumable capacity: computes how much of a device's capacity a request consumes.
 
 A device publishes capacities such as {"memory": {"value": "80Gi", "requestPolicy": {…}}}. A request asks for some of them, and
 the policy rounds the amount up: to one of `validValues`, or to `validRange.min` plus a multiple of `validRange.step`. Of the
 other capacities, the request consumes the policy's `default`, or everything.
 
-Amounts are integers: billionths, the smallest part of a quantity that Kubernetes keeps.
+Amounts are integers: billionths, the precision of a Kubernetes quantity.
 Source: Kubernetes, staging/src/k8s.io/dynamic-resource-allocation/structured (consumable capacity).
 """
 
@@ -34,9 +34,9 @@ def billionths(quantity: Quantity) -> int:
 
 
 def consume(requests: Mapping[str, Quantity], capacity: Mapping[str, Object]) -> dict[str, str] | None:
-    """The quantity that a request consumes of each capacity of a device; None if the device is too small or lacks a capacity.
+    """Returns the quantity consumed of each capacity, or None if the device is too small or lacks a capacity.
 
-    requests: `capacity.requests` of the request. capacity: of the device. Raises CapacityError.
+    `requests` is the request's `capacity.requests`, and `capacity` is the device's. Raises CapacityError.
     """
     if any(name not in capacity for name in requests):
         return None

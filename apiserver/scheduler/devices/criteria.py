@@ -1,4 +1,4 @@
-"""Which devices a request accepts, without regard to other requests and to what is in use."""
+"""Matches devices against a request's CEL selectors, capacity and tolerations, regardless of what is in use."""
 
 from __future__ import annotations
 
@@ -7,21 +7,23 @@ from typing import Any, NamedTuple
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import device_selector, tolerates
 from apiserver.scheduler.devices.capacity import CapacityError, consume
-from apiserver.scheduler.devices.pools import Device, Pool
+from apiserver.scheduler.devices.pools import Pool, PoolDevice
 
 MISSING_KEY_ADVICE = (
     ". consider using CEL optional chaining (.? followed by orValue()) "
     "or guarding the check with has() for optional fields"
 )
-MAX_JUDGED = 64
-"""The number of criteria for which a device or a pool remembers the answer. It forgets all of them when there are more."""
+MAX_CACHED_MATCHES = 64
+"""The number of criteria for which a device or pool caches its result. The cache is cleared when it is full."""
 
 
-class Judgement(NamedTuple):
-    """Either the device suits, or there is a reason why it does not, or an error.
+class DeviceMatch(NamedTuple):
+    """The result of matching a device: a match, the reason for a mismatch, or an error.
 
-    consumed: the quantity that is used of each capacity; None if the device does not suit. error: what is wrong with the class or
-    the claim, with a place for the names of the claim and the request.
+    Attributes:
+        consumed: The quantity used of each capacity. None if the device does not match.
+        reason: Why the device does not match.
+        error: What is wrong with the DeviceClass or the claim, with placeholders for the claim and request names.
     """
 
     consumed: dict[str, str] | None = None
@@ -29,15 +31,15 @@ class Judgement(NamedTuple):
     error: tuple[str, str] | None = None
 
 
-class Suiting(NamedTuple):
-    """devices: includes those for which a selector cannot be evaluated; may_fail: whether there are any."""
+class MatchingDevices(NamedTuple):
+    """The matching devices of a pool, including those for which a selector fails. `may_fail` says whether any does."""
 
-    devices: list[Device]
+    devices: list[PoolDevice]
     may_fail: bool
 
 
 class Criteria:
-    """Of a request or one of its alternatives: the selectors of its class and its own, its capacity and its tolerations."""
+    """The criteria of a request or subrequest: its own selectors and those of its class, its capacity and tolerations."""
 
     __slots__ = ("device_class", "request", "tolerations")
 
@@ -46,58 +48,58 @@ class Criteria:
         self.request = request
         self.tolerations: list[Object] = request.get("tolerations") or []
 
-    def judge(self, device: Device) -> Judgement:
-        """Remembered by the device, since selectors take some microseconds."""
-        found: Judgement | None = device.judged.get(self)
+    def match(self, device: PoolDevice) -> DeviceMatch:
+        """Matches one device. The result is cached in the device, because a selector takes several microseconds."""
+        found: DeviceMatch | None = device.matches.get(self)
         if found is None:
-            if len(device.judged) >= MAX_JUDGED:
-                device.judged.clear()
-            found = device.judged[self] = self._judge(device)
+            if len(device.matches) >= MAX_CACHED_MATCHES:
+                device.matches.clear()
+            found = device.matches[self] = self._match(device)
         return found
 
-    def choose(self, pool: Pool) -> Suiting:
-        """The devices of the pool that suit. Remembered by the pool."""
-        found: Suiting | None = pool.suiting.get(self)
+    def choose(self, pool: Pool) -> MatchingDevices:
+        """Returns the pool's matching devices. The result is cached in the pool."""
+        found: MatchingDevices | None = pool.matching.get(self)
         if found is None:
             devices = []
             may_fail = False
             for device in pool.devices:
-                consumed, _, error = self.judge(device)
+                consumed, _, error = self.match(device)
                 may_fail |= error is not None
                 if error is not None or (consumed is not None and self.tolerates(device)):
                     devices.append(device)
-            if len(pool.suiting) >= MAX_JUDGED:
-                pool.suiting.clear()
-            found = pool.suiting[self] = Suiting(devices, may_fail)
+            if len(pool.matching) >= MAX_CACHED_MATCHES:
+                pool.matching.clear()
+            found = pool.matching[self] = MatchingDevices(devices, may_fail)
         return found
 
-    def tolerates(self, device: Device) -> bool:
+    def tolerates(self, device: PoolDevice) -> bool:
         return all(tolerates(self.tolerations, taint) for taint in device.taints)
 
-    def _judge(self, device: Device) -> Judgement:
+    def _match(self, device: PoolDevice) -> DeviceMatch:
         class_name = self.device_class["metadata"]["name"]
         owners: list[tuple[str, str, Any]] = [
             (f"class {class_name}", f"class {class_name}: ", self.device_class.get("spec") or {}),
             ("the request", "claim {claim}: ", self.request),
         ]
-        for owner, prefix, part in owners:
-            for number, selector in enumerate(part.get("selectors") or ()):
+        for owner, prefix, spec in owners:
+            for number, selector in enumerate(spec.get("selectors") or ()):
                 problem = _find_problem((selector.get("cel") or {}).get("expression", ""), device)
                 if problem is None:
-                    return Judgement(reason=f"excluded by selector #{number} of {owner}")
+                    return DeviceMatch(reason=f"excluded by selector #{number} of {owner}")
                 if problem:
-                    return Judgement(error=(prefix, f"selector #{number}{problem}"))
+                    return DeviceMatch(error=(prefix, f"selector #{number}{problem}"))
         requests = (self.request.get("capacity") or {}).get("requests") or {}
         try:
             consumed = consume(requests, device.body.get("capacity") or {})
         except CapacityError as error:
             text = f"checking capacity for device {'/'.join(device.id)}: {error}"
-            return Judgement(error=("claim {claim}, request {request}: ", text))
-        return Judgement(consumed, reason="without the requested capacity" if consumed is None else "")
+            return DeviceMatch(error=("claim {claim}, request {request}: ", text))
+        return DeviceMatch(consumed, reason="without the requested capacity" if consumed is None else "")
 
 
-def _find_problem(expression: str, device: Device) -> str | None:
-    """ "" if the selector matches, None if it does not, or an error."""
+def _find_problem(expression: str, device: PoolDevice) -> str | None:
+    """Returns "" if the selector matches, None if it does not, or an error message."""
     try:
         selector = device_selector(expression)
     except ValueError as error:

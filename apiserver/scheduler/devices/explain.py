@@ -1,4 +1,4 @@
-"""Says in detail what the requests of a pod find on one node."""
+"""Diagnostics for DRA: explains which devices each request of a pod finds on one node."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from collections import Counter
 
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import AllocationError, DeviceNeeds, Request
-from apiserver.scheduler.devices.pools import Device, Node
-from apiserver.scheduler.devices.usage import Usage
+from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.pools import NodeLike, PoolDevice
+from apiserver.scheduler.devices.usage import PartialAllocation
 
 
-def explain(needs: DeviceNeeds, node: Node, inventory: DeviceInventory, in_use: DevicesInUse) -> list[str]:
-    """Lines for people: what is wrong with pools, how many devices each request can get if it comes first, and why not more.
+def explain(needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_use: DevicesInUse) -> list[str]:
+    """Describes broken pools, how many devices each request could get on its own, and why not more.
 
     For example "claim default/c, request gpu: 4 devices needed, 2 of 8 fit; 5 in use, 1 tainted".
     """
     pools = inventory.pools_for(node)
     lines = [f"pool {'/'.join(pool.id)}: {pool.problem}" for pool in pools if pool.problem]
     for request in [request for requests in needs.requests for request in requests]:
-        usage = Usage(needs, pools, in_use)
-        found: list[Device] = []
+        usage = PartialAllocation(needs, pools, in_use)
+        found: list[PoolDevice] = []
         obstacles: Counter[str] = Counter()
         for device in [device for pool in pools for device in pool.devices]:
             obstacle = _find_obstacle(usage, request, device)
@@ -31,26 +31,26 @@ def explain(needs: DeviceNeeds, node: Node, inventory: DeviceInventory, in_use: 
         needed = "all" if request.number is None else str(request.number)
         text = f"{needed} devices needed, {len(found)} of {len(found) + sum(obstacles.values())} fit"
         reasons = ", ".join(f"{count} {obstacle}" for obstacle, count in obstacles.most_common())
-        parts = [text, *([reasons] if reasons else ()), *_groups(needs, request, found)]
-        lines.append(f"claim {needs.name_of(request)}, request {request.name}: {'; '.join(parts)}")
+        phrases = [text, *([reasons] if reasons else ()), *_groups(needs, request, found)]
+        lines.append(f"claim {needs.name_of(request)}, request {request.name}: {'; '.join(phrases)}")
     return lines
 
 
-def _find_obstacle(usage: Usage, request: Request, device: Device) -> str:
+def _find_obstacle(usage: PartialAllocation, request: DeviceRequest, device: PoolDevice) -> str:
     """Why the request cannot get the device, or ""."""
-    _, reason, error = request.criteria.judge(device)
+    _, reason, error = request.criteria.match(device)
     if reason or error:
         return reason or "for which a selector cannot be evaluated"
     try:
         obstacle = usage.take(request, device)
-    except AllocationError:
+    except DeviceAllocationError:
         return "excluded by a constraint"
     if not obstacle:
         usage.give_back()
     return obstacle
 
 
-def _groups(needs: DeviceNeeds, request: Request, devices: list[Device]) -> list[str]:
+def _groups(needs: DeviceNeeds, request: DeviceRequest, devices: list[PoolDevice]) -> list[str]:
     """How many of the devices can be taken together, for each constraint."""
     found = []
     for constraint in [needs.constraints[number] for number in request.constraints] if devices else ():

@@ -1,4 +1,4 @@
-"""The devices that allocated claims use."""
+"""Tracks the devices and capacity that allocated ResourceClaims use."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from apiserver.scheduler.devices.pools import PoolId
 
 
 class PoolUse:
-    """What is used of one pool, by the names of the devices.
+    """The allocations in one pool, by device name.
 
-    whole: the number of claims with the whole device; more than one is possible only if somebody else allocates, too. shares: the
-    number of claims that share the device. amounts: billionths of each of its capacities that these use.
+    Attributes:
+        whole: The number of claims that hold the whole device. It exceeds 1 only if another client allocates too.
+        shares: The number of claims that share the device.
+        amounts: How much of each capacity the shares consume, in billionths.
     """
 
     __slots__ = ("whole", "shares", "amounts")
@@ -26,7 +28,7 @@ class PoolUse:
         self.amounts: dict[str, Counter[str]] = {}
 
     def change(self, result: Object, by: int) -> None:
-        """by: 1 to add a result of an allocation, -1 to remove it."""
+        """Adds (`by` is 1) or removes (-1) an allocation result."""
         name = result["device"]
         counts = self.shares if result.get("shareID") else self.whole
         counts[name] += by
@@ -44,8 +46,10 @@ NOTHING = PoolUse()
 
 
 class DevicesInUse:
-    """Claims are identified by their uid. Adding and removing a claim costs as much as it has devices, so preemption may remove
-    the claims of possible victims, call `allocate`, and add them again.
+    """The devices of all allocated claims, by claim UID.
+
+    Adding or removing a claim is linear in its devices, so preemption can remove the claims of possible victims, call
+    `allocate`, and add them again.
     """
 
     def __init__(self) -> None:

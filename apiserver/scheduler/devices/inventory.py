@@ -1,4 +1,4 @@
-"""The devices that exist, and which of them a node reaches.
+"""The device inventory: ResourceSlices, DeviceClasses and DeviceTaintRules, and the pools that each node reaches.
 
 Source: Kubernetes, Dynamic Resource Allocation.
 """
@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from apiserver.objects.meta import Object, ResultCache
 from apiserver.scheduler.devices.criteria import Criteria
-from apiserver.scheduler.devices.pools import Node, Pool, PoolId, Slice, build_pool
+from apiserver.scheduler.devices.pools import NodeLike, Pool, PoolId, Slice, build_pool
 
 MAX_NODES = 20_000
-"""The number of nodes whose pools are remembered. All are forgotten when there are more, since some of the nodes may be gone."""
+"""The number of nodes whose pools are cached. The cache is cleared when it is full, as some nodes may be gone."""
 
 
 class NodePools(NamedTuple):
@@ -70,12 +70,12 @@ class DeviceInventory:
         return self._of_node.setdefault(slice.node_name, {}) if slice.node_name else self._shared
 
     def nodes_of(self, pool: PoolId) -> list[str] | None:
-        """The names of the nodes that may reach a pool; None: all may. For other nodes, results never depend on this pool."""
+        """Returns the names of the nodes that may reach a pool, or None for all. The pool never affects other nodes."""
         names = dict.fromkeys(each.node_name for each in self._of_pool.get(pool, {}).values())
         return None if "" in names else list(names)
 
     def _forget(self, pool: PoolId) -> None:
-        """Forgets what the nodes of a pool reach."""
+        """Invalidates the cached pools of the nodes that reach this pool."""
         self._built.pop(pool, None)
         names = self.nodes_of(pool)
         if names is None:
@@ -83,7 +83,7 @@ class DeviceInventory:
         for name in names or ():
             self._found.pop(name, None)
 
-    def pools_for(self, node: Node) -> list[Pool]:
+    def pools_for(self, node: NodeLike) -> list[Pool]:
         """The pools that the node reaches, in the order in which their devices are tried."""
         found = self._found.get(node.name)
         if found is None or (found.labels is not node.labels and found.labels != node.labels):
@@ -92,7 +92,7 @@ class DeviceInventory:
             found = self._found[node.name] = NodePools(node.labels, self._find_pools(node))
         return found.pools
 
-    def _find_pools(self, node: Node) -> list[Pool]:
+    def _find_pools(self, node: NodeLike) -> list[Pool]:
         near: dict[PoolId, list[Slice]] = {}
         for _, each in sorted({**self._of_node.get(node.name, {}), **self._shared}.items()):
             if each.is_for(node):
@@ -100,7 +100,7 @@ class DeviceInventory:
         pools = [self._build(id, tuple(slices), node) for id, slices in sorted(near.items())]
         return sorted((pool for pool in pools if pool is not None), key=lambda pool: pool.has_conditions)
 
-    def _build(self, id: PoolId, near: tuple[Slice, ...], node: Node) -> Pool | None:
+    def _build(self, id: PoolId, near: tuple[Slice, ...], node: NodeLike) -> Pool | None:
         """Nodes that reach the same slices share the result, unless each device selects its nodes."""
         every = list(self._of_pool[id].values())
         if any(each.spec.get("perDeviceNodeSelection") for each in near):
@@ -124,16 +124,16 @@ class DeviceInventory:
             self._criteria = ResultCache()
 
     def find_criteria(self, request: Object) -> Criteria | None:
-        """The same object for equal requests. request: `exactly` or an alternative. None: its class does not exist."""
+        """Returns the interned criteria of a request's `exactly` or a subrequest, or None if its class does not exist."""
         device_class = self._classes.get(request["deviceClassName"])
         if device_class is None:
             return None
-        parts = [request.get(field) for field in ("selectors", "tolerations", "capacity")]
-        key = self._criteria.key_of(request["deviceClassName"], parts)
+        fields = [request.get(field) for field in ("selectors", "tolerations", "capacity")]
+        key = self._criteria.key_of(request["deviceClassName"], fields)
         return self._criteria.find(key) or self._criteria.keep(key, Criteria(device_class, request))
 
     def set_rule(self, rule: Object) -> None:
-        """rule: a DeviceTaintRule."""
+        """Adds or replaces a DeviceTaintRule."""
         old = self._rules.get(rule["metadata"]["name"])
         self._rules[rule["metadata"]["name"]] = rule
         if old is None or old["spec"] != rule["spec"]:

@@ -1,4 +1,4 @@
-"""The devices that each request can get on a node, before requests compete for them."""
+"""The candidate devices of each request on a node, pruned before the backtracking search."""
 
 from __future__ import annotations
 
@@ -6,26 +6,30 @@ from collections import Counter
 from typing import NamedTuple
 
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import AllocationError, DeviceNeeds, Request
-from apiserver.scheduler.devices.pools import Device, DeviceId, Pool
+from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.pools import DeviceId, Pool, PoolDevice
 
 MAX_DEVICES = 32
 """The number of devices in the allocation of one claim (AllocationResultsMaxSize)."""
 
 
 class Option(NamedTuple):
-    """A request, or one of its alternatives. size: how many of the devices it needs."""
+    """A request or subrequest, its candidate devices, and how many of them it needs (`size`)."""
 
-    request: Request
-    devices: list[Device]
+    request: DeviceRequest
+    devices: list[PoolDevice]
     size: int
 
 
 class Options:
-    """of_requests: the options of each request. least: the smallest size among these.
+    """The candidate devices of all requests on one node.
 
-    may_fail: whether it is an error to try some of the devices, because a selector cannot be evaluated for it, or a constraint
-    excludes it from "all". Others may be chosen before. are_enough: False if there is neither a solution nor an error.
+    Attributes:
+        of_requests: The options of each request.
+        least: The smallest size among the options of each request.
+        may_fail: Whether trying some device is an error, because a selector fails for it or a constraint excludes it
+            from "All". Other devices may be chosen first.
+        are_enough: False if the search can find neither a solution nor an error.
     """
 
     def __init__(self, needs: DeviceNeeds, pools: list[Pool], in_use: DevicesInUse) -> None:
@@ -79,25 +83,25 @@ class Options:
             options[0] = Option(request, devices, size)
             self.are_enough &= size <= len(devices)
 
-    def _check_limit(self, request: Request, totals: Counter[int]) -> None:
-        """totals: the smallest number of devices for the earlier requests, by claim."""
+    def _check_limit(self, request: DeviceRequest, totals: Counter[int]) -> None:
+        """Enforces MAX_DEVICES. `totals` has the minimum number of devices of the earlier requests, by claim."""
         least, total = self.least[-1], totals[request.claim]
         if least > MAX_DEVICES - total:
-            raise AllocationError(
+            raise DeviceAllocationError(
                 f"claim {self._needs.name_of(request)}, request {request.name.partition('/')[0]}: adding {least} devices "
                 f"exceeds the claim limit of {MAX_DEVICES}, with {total} already accounted for"
             )
         totals[request.claim] += least
 
-    def _option(self, request: Request) -> Option:
+    def _option(self, request: DeviceRequest) -> Option:
         if request.number is None:
             devices = self._all_devices(request)
             self.may_fail |= bool(request.constraints)
             return Option(request, devices, len(devices))
         return Option(request, self._free_devices(request), request.number)
 
-    def _free_devices(self, request: Request) -> list[Device]:
-        found: list[Device] = []
+    def _free_devices(self, request: DeviceRequest) -> list[PoolDevice]:
+        found: list[PoolDevice] = []
         for pool in self._pools:
             devices, may_fail = request.criteria.choose(pool)
             self.may_fail |= may_fail
@@ -107,13 +111,13 @@ class Options:
             found = found + devices if found else devices
         return found
 
-    def _all_devices(self, request: Request) -> list[Device]:
-        """For a request for all devices. It cannot be served while it is unknown which devices there are."""
+    def _all_devices(self, request: DeviceRequest) -> list[PoolDevice]:
+        """Returns the devices for allocation mode All, which fails while a pool is incomplete or invalid."""
         found = []
         for pool in self._pools:
             if pool.problem:
                 problem = "being updated" if pool.is_incomplete else "invalid"
-                raise AllocationError(
+                raise DeviceAllocationError(
                     f"claim {self._needs.name_of(request)}, request {request.own_name}: asks for all devices, but resource "
                     f"pool {'/'.join(pool.id)} is currently {problem}"
                 )

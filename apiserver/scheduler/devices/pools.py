@@ -1,4 +1,4 @@
-"""ResourceSlices, and the pools that they form.
+"""Assembles ResourceSlices into resource pools, and validates them.
 
 A driver publishes a pool in one or more slices of the same generation. While the driver replaces them, those with an older
 generation are ignored. Devices are allocated only from pools that are complete and valid.
@@ -23,8 +23,8 @@ CounterName = tuple[str, str]
 """The names of a counter set and of a counter in it."""
 
 
-class Node(Protocol):
-    """The part of the scheduler's NodeInfo that is needed here."""
+class NodeLike(Protocol):
+    """The subset of the scheduler's NodeInfo that the allocator needs."""
 
     @property
     def name(self) -> str: ...
@@ -33,14 +33,18 @@ class Node(Protocol):
     def labels(self) -> dict[str, str]: ...
 
 
-class Device:
-    """body: the device in `spec.devices` of its slice. is_shared: several claims may use it at once.
+class PoolDevice:
+    """A device of a ResourceSlice.
 
-    consumes: billionths of each counter that it uses. taints: those that keep it from being allocated. judged: what requests
-    with different criteria say about it (criteria.py).
+    Attributes:
+        body: Its entry in `spec.devices`.
+        is_shared: Whether several claims may use it at once.
+        consumes: How much of each shared counter it uses, in billionths.
+        taints: The taints that prevent its allocation.
+        matches: Cached match results, by criteria (criteria.py).
     """
 
-    __slots__ = ("id", "body", "slice", "is_shared", "consumes", "taints", "judged")
+    __slots__ = ("id", "body", "slice", "is_shared", "consumes", "taints", "matches")
 
     def __init__(self, id: DeviceId, body: Object, slice: Object) -> None:
         self.id = id
@@ -53,7 +57,7 @@ class Device:
             for name, counter in (used.get("counters") or {}).items()
         ]
         self.taints: list[Object] = []
-        self.judged: dict[Any, Any] = {}
+        self.matches: dict[Any, Any] = {}
 
     def attribute(self, name: str) -> Object | None:
         """The attribute with a qualified name, such as {"string": "a100"}. In a slice, the driver's own domain may be missing."""
@@ -73,7 +77,7 @@ class Slice:
         self.pool: PoolId = (spec["driver"], spec["pool"]["name"])
         self.generation: int = spec["pool"].get("generation", 0)
         self.node_name: str = spec.get("nodeName") or ""
-        self.devices = [Device((*self.pool, each["name"]), each, body) for each in spec.get("devices") or ()]
+        self.devices = [PoolDevice((*self.pool, each["name"]), each, body) for each in spec.get("devices") or ()]
         self.has_conditions = any(device.body.get("bindingConditions") for device in self.devices)
         self.set_rules(rules)
 
@@ -88,50 +92,55 @@ class Slice:
             device.taints = taints
         return has_changed
 
-    def devices_for(self, node: Node) -> list[Device]:
+    def devices_for(self, node: NodeLike) -> list[PoolDevice]:
         """The devices that the node reaches."""
         if self.spec.get("perDeviceNodeSelection"):
             return [device for device in self.devices if _selects(device.body, node)]
         return self.devices if _selects(self.spec, node) else []
 
-    def is_for(self, node: Node) -> bool:
+    def is_for(self, node: NodeLike) -> bool:
         """Whether the slice counts for the node. A slice without devices may contain counters."""
         if self.spec.get("perDeviceNodeSelection"):
             return bool(self.devices_for(node))
         return _selects(self.spec, node)
 
 
-def _selects(part: Object, node: Node) -> bool:
-    """part: a slice's spec or a device; one of nodeName, allNodes and nodeSelector is set."""
-    if part.get("nodeName"):
-        return bool(part["nodeName"] == node.name)
-    if part.get("allNodes"):
+def _selects(spec: Object, node: NodeLike) -> bool:
+    """Whether a slice's spec or a device selects the node, by nodeName, allNodes or nodeSelector."""
+    if spec.get("nodeName"):
+        return bool(spec["nodeName"] == node.name)
+    if spec.get("allNodes"):
         return True
-    return bool(part.get("nodeSelector")) and selector_matches(part["nodeSelector"], node.name, node.labels)
+    return bool(spec.get("nodeSelector")) and selector_matches(spec["nodeSelector"], node.name, node.labels)
 
 
 class Pool:
-    """The part of a pool that one node reaches.
+    """A resource pool, as one node sees it.
 
-    problem: why nothing can be allocated from it, or "". counters: billionths of each shared counter. users: the devices that
-    consume counters, by name; devices on other nodes are included. suiting: the devices that suit requests (criteria.py).
+    Attributes:
+        problem: Why nothing can be allocated from it, or "".
+        counters: The shared counters, in billionths.
+        users: The devices that consume counters, by name, including those on other nodes.
+        matching: The cached matching devices, by criteria (criteria.py).
     """
 
-    __slots__ = ("id", "devices", "problem", "is_incomplete", "has_conditions", "counters", "users", "suiting")
+    __slots__ = ("id", "devices", "problem", "is_incomplete", "has_conditions", "counters", "users", "matching")
 
-    def __init__(self, id: PoolId, devices: list[Device] | None = None, problem: str = "") -> None:
+    def __init__(self, id: PoolId, devices: list[PoolDevice] | None = None, problem: str = "") -> None:
         self.id = id
         self.devices = devices or []
         self.problem = problem
         self.is_incomplete = False
         self.has_conditions = False
         self.counters: dict[CounterName, int] = {}
-        self.users: dict[str, list[Device]] = {}
-        self.suiting: dict[Any, Any] = {}
+        self.users: dict[str, list[PoolDevice]] = {}
+        self.matching: dict[Any, Any] = {}
 
 
-def build_pool(near: Sequence[Slice], every: Sequence[Slice], node: Node) -> Pool | None:
-    """near: the slices that count for the node. every: all slices of the pool. None: the driver is replacing these slices."""
+def build_pool(near: Sequence[Slice], every: Sequence[Slice], node: NodeLike) -> Pool | None:
+    """Builds a pool from the node's slices (`near`) and all its slices (`every`). Returns None if the former are
+    outdated.
+    """
     generation = max(each.generation for each in near)
     near = [each for each in near if each.generation == generation]
     size = near[0].spec["pool"].get("resourceSliceCount", 1)

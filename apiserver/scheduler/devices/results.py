@@ -1,4 +1,4 @@
-"""What `allocate` returns."""
+"""The results of device allocation: a rejection, or the chosen devices and their `status.allocation`."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object
-from apiserver.scheduler.devices.needs import AllocationError, DeviceNeeds, Request
+from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
 from apiserver.scheduler.devices.usage import Pick
 
 MAX_ALTERNATIVES = 8
 """The number of alternatives that a request can have (FirstAvailableDeviceRequestMaxSize)."""
 
 
-class Rejection(NamedTuple):
-    """reason: in the words of kube-scheduler's events, such as "cannot allocate all claims"."""
+class DeviceRejection(NamedTuple):
+    """Why a node lacks the devices, in kube-scheduler's words, such as "cannot allocate all claims"."""
 
     reason: str
 
@@ -57,7 +57,7 @@ class DeviceChoice:
             found.append({"devices": devices, **({"nodeSelector": selector} if selector else {})})
         return found
 
-    def _chosen(self) -> list[Request]:
+    def _chosen(self) -> list[DeviceRequest]:
         """Of each request, the alternative that was chosen."""
         return list({pick.request: None for pick in self._picks})
 
@@ -80,9 +80,9 @@ def _result(pick: Pick, new_uid: Callable[[], str]) -> Object:
     return result
 
 
-def _config(spec: Object, requests: list[Request]) -> list[Object]:
+def _config(spec: Object, requests: list[DeviceRequest]) -> list[Object]:
     """The configurations of the classes, each once, then those of the claim. Without `requests`, one applies to all."""
-    of_class: dict[str, list[Request]] = {}
+    of_class: dict[str, list[DeviceRequest]] = {}
     for request in requests:
         of_class.setdefault(request.criteria.device_class["metadata"]["name"], []).append(request)
     found = [
@@ -103,7 +103,7 @@ def _config(spec: Object, requests: list[Request]) -> list[Object]:
     return config
 
 
-def _is_named(request: Request, names: list[str]) -> bool:
+def _is_named(request: DeviceRequest, names: list[str]) -> bool:
     return request.name in names or request.name.partition("/")[0] in names
 
 
@@ -118,7 +118,7 @@ def _node_selector(picks: Iterable[Pick], node_name: str) -> Object | None:
             return {"nodeSelectorTerms": [{"matchFields": [here]}]}
         terms = (place.get("nodeSelector") or {}).get("nodeSelectorTerms") or ()
         if len(terms) > 1:
-            raise AllocationError(f"unsupported ResourceSlice.NodeSelector with {len(terms)} terms")
+            raise DeviceAllocationError(f"unsupported ResourceSlice.NodeSelector with {len(terms)} terms")
         for field in ("matchFields", "matchExpressions"):
             for rule in terms[0].get(field) or () if terms else ():
                 if not any(_is_same_rule(rule, other) for other in term.get(field, ())):

@@ -1,7 +1,7 @@
-"""Searches devices for all requests of a pod's claims on one node.
+"""The backtracking search that allocates devices to all of a pod's ResourceClaims on one node.
 
 Requests are served in their order, alternatives in the order of preference, and devices in the order of the inventory. The first
-solution is taken. If a later request finds nothing, earlier ones take their next possibility. The devices of one request are
+solution is taken. If a later request finds nothing, the search backtracks. The devices of one request are
 always taken in the inventory's order, since another order would give the same allocation.
 
 Source: Kubernetes, staging/src/k8s.io/dynamic-resource-allocation/structured (allocator).
@@ -14,24 +14,24 @@ from typing import NamedTuple
 
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import AllocationError, DeviceNeeds
+from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds
 from apiserver.scheduler.devices.options import MAX_DEVICES, Option, Options
-from apiserver.scheduler.devices.pools import Node
-from apiserver.scheduler.devices.results import DeviceChoice, Rejection
-from apiserver.scheduler.devices.usage import Usage
+from apiserver.scheduler.devices.pools import NodeLike
+from apiserver.scheduler.devices.results import DeviceChoice, DeviceRejection
+from apiserver.scheduler.devices.usage import PartialAllocation
 
-NO_DEVICES = Rejection("cannot allocate all claims")
-INVALID_POOLS = Rejection("invalid resource pools were encountered")
+NO_DEVICES = DeviceRejection("cannot allocate all claims")
+INVALID_POOLS = DeviceRejection("invalid resource pools were encountered")
 
 MAX_STEPS = 20_000
-"""The number of devices that are tried on one node, some of them repeatedly. kube-scheduler stops after 10 seconds instead."""
+"""The maximum number of device picks per node. kube-scheduler times out after 10 seconds instead."""
 
 
 class TooManyStepsError(Exception):
     """The search is given up after MAX_STEPS."""
 
 
-class Step(NamedTuple):
+class SearchStep(NamedTuple):
     """What is left to do after a choice: `missing` devices for the request at `position`, the next one from `devices[start:]`."""
 
     position: int
@@ -43,16 +43,16 @@ class Step(NamedTuple):
 class Search:
     """Fills `usage` with devices from `options`."""
 
-    def __init__(self, options: Options, usage: Usage) -> None:
+    def __init__(self, options: Options, usage: PartialAllocation) -> None:
         self._options = options
         self._usage = usage
         self._steps = 0
 
     def run(self) -> bool:
-        """Whether there are devices for all requests. Raises AllocationError and TooManyStepsError."""
+        """Whether there are devices for all requests. Raises DeviceAllocationError and TooManyStepsError."""
         requests = self._options.of_requests
-        # Choices for the first requests that leave too little for the others. The same devices in another order do, too.
-        hopeless: set[Hashable] = set()
+        # Partial allocations that are known dead ends, in any order of the same devices.
+        dead_ends: set[Hashable] = set()
         levels = [(0, self._choose_option(0))] if requests else []
         while levels:
             position, choices = levels[-1]
@@ -60,18 +60,18 @@ class Search:
             if step is None:
                 levels.pop()
                 if levels and levels[-1][0] != position:
-                    hopeless.add((position, self._usage.state()))
+                    dead_ends.add((position, self._usage.state()))
             elif step.missing:
                 levels.append((position, self._choose_device(step)))
             elif position + 1 == len(requests):
                 return True
-            elif not hopeless or (position + 1, self._usage.state()) not in hopeless:
+            elif not dead_ends or (position + 1, self._usage.state()) not in dead_ends:
                 levels.append((position + 1, self._choose_option(position + 1)))
         return not requests
 
     # Each level is a generator. It yields what is left to do after a choice, and undoes the choice when it is continued.
 
-    def _choose_option(self, position: int) -> Iterator[Step]:
+    def _choose_option(self, position: int) -> Iterator[SearchStep]:
         options, least = self._options.of_requests, self._options.least
         claim = options[position][0].request.claim
         others = sum(pick.request.claim == claim for pick in self._usage.picks)
@@ -80,9 +80,9 @@ class Search:
         )
         for option in options[position]:
             if 0 < option.size <= MAX_DEVICES - others:
-                yield Step(position, option, option.size, 0)
+                yield SearchStep(position, option, option.size, 0)
 
-    def _choose_device(self, step: Step) -> Iterator[Step]:
+    def _choose_device(self, step: SearchStep) -> Iterator[SearchStep]:
         position, option, missing, start = step
         request, devices, _ = option
         end = len(devices) if self._options.may_fail else len(devices) - missing + 1
@@ -91,26 +91,26 @@ class Search:
             if self._steps > MAX_STEPS:
                 raise TooManyStepsError
             if not self._usage.take(request, devices[index]):
-                yield Step(position, option, missing - 1, index + 1)
+                yield SearchStep(position, option, missing - 1, index + 1)
                 self._usage.give_back()
 
 
 def allocate(
-    needs: DeviceNeeds, node: Node, inventory: DeviceInventory, in_use: DevicesInUse
-) -> DeviceChoice | Rejection:
-    """Raises AllocationError if a claim, a class or a pool is wrong, so that other nodes need not be tried.
+    needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_use: DevicesInUse
+) -> DeviceChoice | DeviceRejection:
+    """Allocates the devices on one node. Raises DeviceAllocationError if a claim, DeviceClass or pool is invalid.
 
-    The result depends on nothing but the arguments: on the node's name and labels, and on the pools that it reaches (see
-    DeviceInventory.nodes_of).
+    The result depends only on the arguments: the node's name and labels, and the pools that it reaches (see
+    `DeviceInventory.nodes_of`).
     """
     pools = inventory.pools_for(node)
     options = Options(needs, pools, in_use)
     if options.are_enough:
-        usage = Usage(needs, pools, in_use)
+        usage = PartialAllocation(needs, pools, in_use)
         try:
             if Search(options, usage).run():
                 return DeviceChoice(needs, usage.picks, node.name)
         except TooManyStepsError:
             problem = f"timed out trying to allocate devices: there is no result after {MAX_STEPS} steps"
-            raise AllocationError(f"node {node.name}: {problem}") from None
+            raise DeviceAllocationError(f"node {node.name}: {problem}") from None
     return INVALID_POOLS if any(pool.problem and not pool.is_incomplete for pool in pools) else NO_DEVICES

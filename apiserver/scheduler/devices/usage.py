@@ -1,4 +1,4 @@
-"""What the devices chosen so far use, besides those of allocated claims, and which further ones can be taken."""
+"""The partial allocation of a search: the devices, capacity and counters that are picked so far."""
 
 from __future__ import annotations
 
@@ -9,24 +9,24 @@ from typing import NamedTuple
 from apiserver.objects.meta import Object
 from apiserver.scheduler.devices.capacity import billionths
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import AllocationError, DeviceNeeds, Request
-from apiserver.scheduler.devices.pools import CounterName, Device, DeviceId, Pool, PoolId
+from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.pools import CounterName, DeviceId, Pool, PoolDevice, PoolId
 
 IN_USE, TAINTED, NO_COUNTERS, NO_CAPACITY = "in use", "tainted", "without free counters", "without free capacity"
-"""Why a device that suits a request cannot be taken; or a constraint is named."""
+"""Reasons why a matching device cannot be picked, other than constraints."""
 
 
 class Pick(NamedTuple):
-    """consumed: what is used of each capacity of a shared device. uses_counters: whether it is the first to use the counters."""
+    """A picked device, the capacity consumed if it is shared, and whether this pick is charged for its counters."""
 
-    request: Request
-    device: Device
+    request: DeviceRequest
+    device: PoolDevice
     consumed: dict[str, str]
     uses_counters: bool
 
 
-class Usage:
-    """picks: the devices that are chosen so far, in the order of the requests."""
+class PartialAllocation:
+    """The devices that are picked so far (`picks`), in the order of the requests."""
 
     def __init__(self, needs: DeviceNeeds, pools: list[Pool], in_use: DevicesInUse) -> None:
         self.picks: list[Pick] = []
@@ -42,8 +42,8 @@ class Usage:
         # What is left of the shared counters of each pool.
         self._counters: dict[PoolId, Counter[CounterName]] = {}
 
-    def take(self, request: Request, device: Device) -> str:
-        """Takes a device that suits the request. Returns why this is impossible, or "". Raises AllocationError."""
+    def take(self, request: DeviceRequest, device: PoolDevice) -> str:
+        """Picks a device that matches the request. Returns "" or the reason why it cannot. Raises DeviceAllocationError."""
         holders = self._holders.get(device.id)
         if holders and (not request.is_admin or request.claim in holders):
             return IN_USE
@@ -59,7 +59,7 @@ class Usage:
         for number in request.constraints:
             if not self._accepts(number, device):
                 return self._reject(request, device, number)
-        if not self._has_room(device, consumed, use.amounts.get(name)):
+        if not self._has_capacity(device, consumed, use.amounts.get(name)):
             return NO_CAPACITY
         pick = Pick(request, device, consumed if device.is_shared else {}, bool(device.consumes) and is_first)
         self.picks.append(pick)
@@ -79,7 +79,7 @@ class Usage:
         return frozenset(picks.items())
 
     def _count(self, pick: Pick, by: int) -> None:
-        """by: 1 to add the pick, -1 to remove it."""
+        """Adds (`by` is 1) or removes (-1) a pick."""
         device = pick.device
         if device.is_shared:
             self._shares[device.id] += by
@@ -98,22 +98,22 @@ class Usage:
             else:
                 self._values[number].pop()
 
-    def _accepts(self, number: int, device: Device) -> bool:
+    def _accepts(self, number: int, device: PoolDevice) -> bool:
         constraint, values = self._needs.constraints[number], self._values[number]
         value = device.attribute(constraint.attribute)
         if value is None or not values:
             return value is not None
         return value not in values if constraint.is_distinct else value == values[0]
 
-    def _reject(self, request: Request, device: Device, number: int) -> str:
+    def _reject(self, request: DeviceRequest, device: PoolDevice, number: int) -> str:
         if request.number is None:
-            raise AllocationError(
+            raise DeviceAllocationError(
                 f"claim {self._needs.name_of(request)}, request {request.own_name}: cannot add device "
                 f"{'/'.join(device.id)} because a claim constraint would not be satisfied"
             )
         return f"excluded by the constraint for {self._needs.constraints[number].attribute}"
 
-    def _has_room(self, device: Device, consumed: dict[str, str], used: Counter[str] | None) -> bool:
+    def _has_capacity(self, device: PoolDevice, consumed: dict[str, str], used: Counter[str] | None) -> bool:
         chosen = self._amounts.get(device.id)
         if not used and not chosen:
             return True
@@ -124,7 +124,7 @@ class Usage:
             for name, amount in consumed.items()
         )
 
-    def _has_counters(self, device: Device) -> bool:
+    def _has_counters(self, device: PoolDevice) -> bool:
         id = device.id[:2]
         if id not in self._counters:
             self._counters[id] = _free_counters(next(pool for pool in self._pools if pool.id == id), self._in_use)

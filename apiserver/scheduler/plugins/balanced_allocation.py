@@ -1,4 +1,4 @@
-"""NodeResourcesBalancedAllocation: prefers nodes on which the pod makes the use of cpu and memory more even.
+"""NodeResourcesBalancedAllocation: prefers nodes on which the pod balances CPU and memory utilization.
 
     75   the pod does not change how even it is       100   it becomes as even as possible       50   as uneven as possible
 
@@ -26,12 +26,14 @@ class NodeResourcesBalancedAllocation:
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         if not any(pod.requests.get(resource) for resource in SCORED_RESOURCES):
             return 0
-        with_pod = _evenness(node, pod.requests)
-        return MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + with_pod - _evenness(node, {})) // 2
+        with_pod = _balance(node, pod.requests)
+        return MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + with_pod - _balance(node, {})) // 2
 
 
-def _evenness(node: NodeInfo, more: Mapping[str, int]) -> int:
-    """100 if cpu and memory are used in the same proportion, 50 if one is full and the other empty. more: further requests."""
+def _balance(node: NodeInfo, more: Mapping[str, int]) -> int:
+    """The balance with the requests `more` added: 100 for equal CPU and memory utilization, 50 for one full and one
+    idle.
+    """
     shares = []
     for resource in SCORED_RESOURCES:
         capacity = node.allocatable.get(resource, 0)

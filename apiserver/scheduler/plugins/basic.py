@@ -1,4 +1,4 @@
-"""The plugins that need only a few lines, in the order in which a pod meets them."""
+"""The small built-in plugins, from SchedulingGates to DefaultBinder, in the order in which they run."""
 
 from __future__ import annotations
 

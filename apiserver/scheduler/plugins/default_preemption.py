@@ -1,9 +1,10 @@
-"""DefaultPreemption: makes room for a pod that fits nowhere, by deleting pods with a lower priority.
+"""DefaultPreemption: preempts pods of lower priority for an unschedulable pod.
 
-On each node where the pod would fit without such pods, as few of them as possible become victims. Pods whose disruption budget
-allows no disruption are spared first, then those with a higher priority. The chosen node has, in this order: the fewest violated
-budgets, the lowest priority of its most important victim, the lowest sum of priorities, the fewest victims, and the most recent
-start of the most important victims. scheduler.py deletes the victims; until they are gone, the pod is nominated for the node.
+On each node where the pod would fit without such pods, as few of them as possible become victims. Pods that a
+PodDisruptionBudget (PDB) protects are reprieved first, then those with a higher priority. The chosen node has, in this
+order: the fewest PDB violations, the lowest priority of its most important victim, the lowest sum of priorities, the
+fewest victims, and the latest start of the most important victims. scheduler.py deletes the victims. Until they are
+gone, the pod is nominated for the node.
 
 Source: Kubernetes, Pod Priority and Preemption; pkg/scheduler/framework/preemption.
 """
@@ -18,7 +19,7 @@ from apiserver.client import InformerFactory
 from apiserver.objects.meta import label_selector_of
 from apiserver.scheduler.framework import Code, CycleState, Status, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_to_status import Candidate, Nomination, Rejections, fit_message
+from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination, fit_message
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MIN_CANDIDATES, MIN_CANDIDATES_PERCENT = 100, 10
@@ -31,20 +32,19 @@ def _importance(pod: PodInfo) -> tuple[int, str]:
     return -pod.priority, pod.start_time
 
 
-def _protected(pods: Iterable[PodInfo], budgets: Iterable[dict[str, Any]]) -> list[PodInfo]:
-    """The pods whose deletion would violate a disruption budget, if all of these pods were deleted in this order."""
+def _protected(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]]) -> list[PodInfo]:
+    """Returns the pods whose deletion would violate a PDB, if all of these pods were deleted in this order."""
     rules = [
-        (budget["metadata"]["namespace"], label_selector_of((budget.get("spec") or {}).get("selector")), budget)
-        for budget in budgets
+        (pdb["metadata"]["namespace"], label_selector_of((pdb.get("spec") or {}).get("selector")), pdb) for pdb in pdbs
     ]
-    left = [int((budget.get("status") or {}).get("disruptionsAllowed") or 0) for _, _, budget in rules]
+    left = [int((pdb.get("status") or {}).get("disruptionsAllowed") or 0) for _, _, pdb in rules]
     protected = []
     for pod in pods:
         violates = False
-        for index, (namespace, selector, budget) in enumerate(rules):
+        for index, (namespace, selector, pdb) in enumerate(rules):
             if namespace != pod.key.namespace or not selector.matches(pod.labels):
                 continue
-            if pod.key.name not in ((budget.get("status") or {}).get("disruptedPods") or {}):
+            if pod.key.name not in ((pdb.get("status") or {}).get("disruptedPods") or {}):
                 left[index] -= 1
                 violates = violates or left[index] < 0
         if violates:
@@ -53,22 +53,22 @@ def _protected(pods: Iterable[PodInfo], budgets: Iterable[dict[str, Any]]) -> li
 
 
 def select_victims(
-    pod: PodInfo, node: NodeInfo, check: Callable[[NodeInfo], Status | None], budgets: Iterable[dict[str, Any]]
+    pod: PodInfo, node: NodeInfo, check: Callable[[NodeInfo], Status | None], pdbs: Iterable[dict[str, Any]]
 ) -> Candidate | Status:
-    """Returns the victims that make room on this node; or why the pod would not fit even without all pods of lower priority."""
+    """Returns the victims on this node, or why the pod would not fit even without all pods of lower priority."""
     lower = sorted((other for other in node.pods.values() if other.priority < pod.priority), key=_importance)
-    trial = node.copy()
+    node_copy = node.copy()
     for other in lower:
-        trial.remove_pod(other.key)
-    rejection = check(trial) if lower else NO_VICTIMS
+        node_copy.remove_pod(other.key)
+    rejection = check(node_copy) if lower else NO_VICTIMS
     if rejection is not None:
         return rejection
-    protected = _protected(lower, budgets)
+    protected = _protected(lower, pdbs)
     victims = []
     for other in protected + [each for each in lower if each not in protected]:
-        trial.add_pod(other)
-        if check(trial) is not None:
-            trial.remove_pod(other.key)
+        node_copy.add_pod(other)
+        if check(node_copy) is not None:
+            node_copy.remove_pod(other.key)
             victims.append(other)
     violations = sum(victim in protected for victim in victims)
     return Candidate(node.name, tuple(sorted(victims, key=_importance)), violations)
@@ -102,16 +102,16 @@ class DefaultPreemption:
     events = ()
 
     def __init__(self) -> None:
-        self._budgets: Callable[[], Iterable[dict[str, Any]]] = tuple
+        self._pdbs: Callable[[], Iterable[dict[str, Any]]] = tuple
         self._class: Hashable = None  # of the last preemptor
         self._known: dict[
             str, tuple[NodeInfo, list[PodKey], Candidate | Status]
         ] = {}  # results for this class, by node
 
     def use(self, informers: InformerFactory) -> None:
-        self._budgets = informers.informer("policy/v1/poddisruptionbudgets").store.objects
+        self._pdbs = informers.informer("policy/v1/poddisruptionbudgets").store.objects
 
-    def post_filter(self, state: CycleState, pod: PodInfo, rejections: Rejections) -> Nomination:
+    def post_filter(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> Nomination:
         if pod.spec.get("preemptionPolicy") == "Never":
             return Nomination(reason="preemption: not eligible due to preemptionPolicy=Never.")
         nominated = rejections.nodes.get(rejections.nominated)
@@ -120,20 +120,22 @@ class DefaultPreemption:
             if any(other.is_terminating for other in lower):
                 text = "preemption: not eligible due to a terminating pod on the nominated node."
                 return Nomination(nominated.name, reason=text)
-        helpless = sum(count for status, count in rejections.counts.items() if status.code is Code.UNRESOLVABLE)
-        counts = Counter({NOT_HELPFUL: helpless})
+        unresolvable_count = sum(
+            count for status, count in rejections.counts.items() if status.code is Code.UNRESOLVABLE
+        )
+        counts = Counter({NOT_HELPFUL: unresolvable_count})
         if rejections.lowest_priority < pod.priority:
             candidates = self._candidates(pod, rejections, counts)
             if candidates:
                 return nominate_best(candidates)
         else:
-            counts[NO_VICTIMS] = len(rejections) - helpless
+            counts[NO_VICTIMS] = len(rejections) - unresolvable_count
         return Nomination(reason=f"preemption: {fit_message(len(rejections), counts)}")
 
-    def _candidates(self, pod: PodInfo, rejections: Rejections, counts: Counter[Status]) -> list[Candidate]:
+    def _candidates(self, pod: PodInfo, rejections: NodeToStatus, counts: Counter[Status]) -> list[Candidate]:
         """Finds candidates on a tenth of the nodes, at least on a hundred, as in kube-scheduler. Adds other nodes to `counts`."""
-        budgets = list(self._budgets())
-        versions = [budget["metadata"].get("resourceVersion") for budget in budgets]
+        pdbs = list(self._pdbs())
+        versions = [pdb["metadata"].get("resourceVersion") for pdb in pdbs]
         preemptors = (rejections.alike, pod.priority, *versions)
         if rejections.alike is None or preemptors != self._class:
             self._class, self._known = preemptors, {}
@@ -141,7 +143,7 @@ class DefaultPreemption:
         candidates: list[Candidate] = []
         for name, node in rejections.nodes.items():
             if rejections[name].code is not Code.UNRESOLVABLE:
-                found = self._select(pod, node, rejections, budgets)
+                found = self._select(pod, node, rejections, pdbs)
                 if isinstance(found, Status):
                     counts[found] += 1
                 else:
@@ -151,13 +153,13 @@ class DefaultPreemption:
         return candidates
 
     def _select(
-        self, pod: PodInfo, node: NodeInfo, rejections: Rejections, budgets: list[dict[str, Any]]
+        self, pod: PodInfo, node: NodeInfo, rejections: NodeToStatus, pdbs: list[dict[str, Any]]
     ) -> Candidate | Status:
         """The victims on the node. The result for the last equal pod is used again if the node has not changed."""
         expected = [key for key in rejections.expected.get(node.name, ()) if key != pod.key]
         known = self._known.get(node.name)
         if known is not None and known[0] is node and known[1] == expected:
             return known[2]
-        found = select_victims(pod, node, rejections.check, budgets)
+        found = select_victims(pod, node, rejections.check, pdbs)
         self._known[node.name] = node, expected, found
         return found

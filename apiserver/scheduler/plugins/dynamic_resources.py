@@ -1,5 +1,4 @@
-"""DynamicResources: allocates devices to the ResourceClaims of pods (resource.k8s.io), and to extended resources that a
-DeviceClass provides.
+"""DynamicResources: the DRA plugin. It allocates devices to ResourceClaims and to DRA-backed extended resources.
 
     pre_enqueue  the claims of the pod exist
     pre_filter   none of them is being allocated for another pod
@@ -9,7 +8,7 @@ DeviceClass provides.
     pre_bind     writes the allocations and reserves the claims for the pod (claim_writer.py); then waits until the drivers have
                  prepared devices with binding conditions
 
-Preemption does not help a pod that lacks devices. Source: Kubernetes, Dynamic Resource Allocation; the order and texts of the
+Preemption does not help a pod that lacks devices. Source: Kubernetes, Dynamic Resource Allocation; the order and wording of the
 reasons are kube-scheduler's.
 """
 
@@ -24,25 +23,25 @@ from uuid import uuid4
 from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, Object, TimerClock, key_of
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import parse_duration, parse_time
-from apiserver.objects.placement import is_made_for, is_reserved_for, pod_claims, selector_matches
+from apiserver.objects.placement import is_owned_by_pod, is_reserved_for, pod_claims, selector_matches
 from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, binding_problem
 from apiserver.scheduler.device_claims import CLAIMS, CLASSES, RULES, SLICES, DeviceClaims, allocation_of
 from apiserver.scheduler.device_search import DeviceSearch
-from apiserver.scheduler.devices import AllocationError, MissingClassError, Rejection
+from apiserver.scheduler.devices import DeviceAllocationError, DeviceRejection, MissingClassError
 from apiserver.scheduler.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_to_status import Nomination, Rejections
+from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.reports import scheduler_recorder
-from kvcluster.process.tasks import end_tasks
+from kvcluster.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 
 NOT_AVAILABLE = unresolvable("resourceclaim not available on the node")
 LEFT_OVER = unresolvable("cannot schedule extended resource claim")
 RULES_OF_CONSTRAINTS = 100
-"""Constraints between the devices of a claim count as so many rules each."""
+"""Each constraint between the devices of a claim counts as this many rules."""
 SPARE_S = 60.0
 """How long `pre_bind` may take in addition to the binding timeout."""
 
@@ -56,8 +55,10 @@ def _seconds(name: str, text: str, least_s: float) -> float:
 
 
 class DynamicResources:
-    """binding_timeout: how long drivers may prepare devices, such as "10m". filter_timeout has no effect, because the search for
-    devices is limited by its steps (devices/search.py). Raises ValueError for an invalid duration.
+    """Allocates devices. Raises ValueError for an invalid duration.
+
+    `binding_timeout` limits how long drivers may prepare devices, such as "10m". `filter_timeout` has no effect,
+    because the search is limited by its number of steps (devices/search.py).
     """
 
     name = "DynamicResources"
@@ -99,7 +100,7 @@ class DynamicResources:
             event.set()
 
     def may_help(self, event: str, *objects: Object) -> bool:
-        """Of the changes of claims, only those that free devices help other pods."""
+        """Among ResourceClaim changes, only those that free devices help other pods."""
         if not event.startswith(CLAIMS):
             return True
         return allocation_of(objects[0]) is not None and (len(objects) == 1 or allocation_of(objects[1]) is None)
@@ -124,7 +125,7 @@ class DynamicResources:
                 return unresolvable(f'could not find ResourceClaim "{key}"', f"{CLAIMS}/Add {key}")
             if claim["metadata"].get("deletionTimestamp"):
                 return unresolvable(f'resourceclaim "{reference.claim_name}" is being deleted', f"{CLAIMS}/Add {key}")
-            if reference.template_name and not is_made_for(claim, pod.pod):
+            if reference.template_name and not is_owned_by_pod(claim, pod.pod):
                 text = f"ResourceClaim {key} was not created for Pod {pod.name} (Pod is not owner)"
                 return unresolvable(text, f"{CLAIMS}/Add {key}", f"{CLAIMS}/Update {key}")
             found[key] = claim  # several entries may name the same claim
@@ -134,7 +135,7 @@ class DynamicResources:
         return "resourceClaims" in pod.spec or not self._devices.resources.keys().isdisjoint(pod.requests)
 
     def _search_for(self, pod: PodInfo) -> DeviceSearch | None:
-        """None: the pod needs no devices. Within a decision, the result for its pod is kept."""
+        """Returns the pod's search, which is cached for the cycle, or None if the pod needs no devices."""
         if not self._needs_devices(pod):
             return None
         if self._last is None or self._last.pod is not pod:
@@ -202,10 +203,10 @@ class DynamicResources:
         if search.left_over is not None:
             return LEFT_OVER
         try:
-            found = search.look(node)
-        except AllocationError as problem:
+            found = search.try_allocate(node)
+        except DeviceAllocationError as problem:
             return error(str(problem))
-        if isinstance(found, Rejection):
+        if isinstance(found, DeviceRejection):
             return unresolvable(found.reason)
         if not all(self._is_available(claim, node) for claim in search.claims):
             return NOT_AVAILABLE
@@ -224,10 +225,10 @@ class DynamicResources:
     def normalize_scores(self, state: CycleState, pod: PodInfo, scores: dict[Any, int]) -> None:
         normalize_to_max(scores)
 
-    def post_filter(self, state: CycleState, pod: PodInfo, rejections: Rejections) -> Nomination:
+    def post_filter(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> Nomination:
         if (
             self.name not in state
-        ):  # another plugin has rejected the pod in `pre_filter`; kube-scheduler adds this text then
+        ):  # another plugin rejected the pod in `pre_filter`; kube-scheduler then adds this message
             return Nomination(reason="not found", is_last=True)
         search: DeviceSearch | None = state[self.name]
         if search is None:
@@ -253,8 +254,8 @@ class DynamicResources:
         node = self._devices.find_node(node_name)
         if node is None:
             return SUCCESS
-        found = search.look(node)
-        if isinstance(found, Rejection):
+        found = search.try_allocate(node)
+        if isinstance(found, DeviceRejection):
             return unresolvable(found.reason)
         if found is not None:
             search.decide(node, found, lambda: str(uuid4()))
@@ -334,7 +335,7 @@ class DynamicResources:
             if self._changed.get(key) is event:
                 del self._changed[key]
 
-    # ---- requests that only the next binding with the same claim waits for ----
+    # ---- background writes, which only the next binding of the same claim waits for ----
 
     def _start(self, write: Callable[..., Awaitable[None]], claim: Object, *details: PodInfo) -> None:
         if self._writer is not None:
@@ -343,7 +344,7 @@ class DynamicResources:
             task.add_done_callback(self._writes.pop)
 
     async def _try(self, request: Awaitable[None]) -> None:
-        """If the request fails, it is made again when the pod is tried again."""
+        """Logs a failed request. The pod's next attempt retries it."""
         try:
             await request
         except (StatusError, ServerUnreachableError) as failure:
@@ -351,6 +352,6 @@ class DynamicResources:
                 log.warning("claim: %s", failure)
 
     async def close(self) -> None:
-        await end_tasks(self._writes)
+        await cancel_tasks(self._writes)
         if self._recorder is not None:
             await self._recorder.close()

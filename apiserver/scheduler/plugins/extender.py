@@ -1,4 +1,4 @@
-"""Calls an extender: a web server that takes part in scheduling, as with kube-scheduler.
+"""Scheduler extenders: HTTP webhooks that filter, score, preempt and bind, as with kube-scheduler.
 
     filter      ──▶ which of the nodes that fit so far are allowed      ┐ called before each decision, which uses the results
     prioritize  ──▶ a score from 0 to 10 for each of them               ┘
@@ -6,10 +6,10 @@
     bind        ──▶ binds the pod in place of the scheduler
 
 An extender with managedResources is called only for pods that request one of them. If an `ignorable` extender does not respond,
-the decision is made without it; otherwise the pod is tried again later.
+the decision is made without it; otherwise the pod is retried later.
 
 Source: Kubernetes, KubeSchedulerConfiguration (Extender); the messages are those of k8s.io/kube-scheduler/extender/v1. The case
-of field names is ignored, as in Go programs.
+of field names is ignored, as by Go's encoding/json.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ POINTS_PER_SCORE = 10
 """An extender's best score is 10, a plugin's 100."""
 
 
-class Verdict(NamedTuple):
-    """The extender's results for a pod. asked: the nodes in the request. rejections, scores: by node."""
+class ExtenderResult(NamedTuple):
+    """The extender's rejections and scores for a pod, by node. `asked` has the nodes in the request."""
 
     pod: PodKey
     asked: frozenset[str]
@@ -57,12 +57,14 @@ def _ssl_context(config: ExtenderConfig) -> ssl.SSLContext | None:
     return context
 
 
-def _lowered(answer: Any) -> Object:
-    return {key.lower(): value for key, value in answer.items()} if isinstance(answer, dict) else {}
+def _lowered(response: Any) -> Object:
+    return {key.lower(): value for key, value in response.items()} if isinstance(response, dict) else {}
 
 
 class Extender:
-    """Raises ValueError for a wrong URL or CA bundle, and OSError for unreadable files."""
+    """The plugin that calls one extender. Raises ValueError for an invalid URL or CA bundle, OSError for unreadable
+    files.
+    """
 
     def __init__(self, config: ExtenderConfig) -> None:
         self.name = f"extender {config.url}"
@@ -70,7 +72,7 @@ class Extender:
         self._transport = HttpTransport(
             config.url, ssl_context=_ssl_context(config), request_timeout_s=config.timeout_s
         )
-        self._verdict: Verdict | None = None
+        self._result: ExtenderResult | None = None
 
     def _is_interested(self, pod: PodInfo) -> bool:
         return not self._config.resources or any(name in pod.requests for name in self._config.resources)
@@ -78,18 +80,18 @@ class Extender:
     async def _post(self, verb: str, message: Object) -> Any:
         """Returns the decoded response. Raises ServerUnreachableError, also for a response that is not status 200 with JSON."""
         headers = [("Content-Type", "application/json")]
-        answer = await self._transport.request("POST", f"/{verb}", headers=headers, body=json.dumps(message).encode())
-        if answer.status != 200:
-            raise ServerUnreachableError(f"{verb} answered with status {answer.status}")
+        response = await self._transport.request("POST", f"/{verb}", headers=headers, body=json.dumps(message).encode())
+        if response.status != 200:
+            raise ServerUnreachableError(f"{verb} responded with status {response.status}")
         try:
-            return json.loads(answer.body)
+            return json.loads(response.body)
         except ValueError as cause:
-            raise ServerUnreachableError(f"{verb} did not answer with JSON: {cause}") from cause
+            raise ServerUnreachableError(f"{verb} did not respond with JSON: {cause}") from cause
 
     # ---- before the decision ----
 
     async def prepare(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> Status:
-        self._verdict = None
+        self._result = None
         if not self._is_interested(pod):
             return SUCCESS
         try:
@@ -101,7 +103,7 @@ class Extender:
             return error(str(failure))
         left = [node for node in nodes if node.name not in rejections]
         scores = await self._prioritize(pod, left) if self._config.prioritize_verb and left else {}
-        self._verdict = Verdict(pod.key, frozenset(node.name for node in nodes), rejections, scores)
+        self._result = ExtenderResult(pod.key, frozenset(node.name for node in nodes), rejections, scores)
         return SUCCESS
 
     def _arguments(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> Object:
@@ -111,23 +113,23 @@ class Extender:
         return {"Pod": pod.pod, "Nodes": {"metadata": {}, "items": [node.node for node in nodes]}, "NodeNames": None}
 
     async def _filter(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> dict[str, Status]:
-        answer = _lowered(await self._post(self._config.filter_verb, self._arguments(pod, nodes)))
-        if answer.get("error"):
-            raise ServerUnreachableError(str(answer["error"]))
+        response = _lowered(await self._post(self._config.filter_verb, self._arguments(pod, nodes)))
+        if response.get("error"):
+            raise ServerUnreachableError(str(response["error"]))
         if self._config.sends_names:
-            allowed = answer.get("nodenames") or []
+            allowed = response.get("nodenames") or []
         else:
-            allowed = [node["metadata"]["name"] for node in (answer.get("nodes") or {}).get("items") or ()]
+            allowed = [node["metadata"]["name"] for node in (response.get("nodes") or {}).get("items") or ()]
         rejections = {node.name: unschedulable("") for node in nodes if node.name not in allowed}
-        rejections |= {name: unschedulable(why) for name, why in (answer.get("failednodes") or {}).items()}
-        hopeless = answer.get("failedandunresolvablenodes") or {}
+        rejections |= {name: unschedulable(why) for name, why in (response.get("failednodes") or {}).items()}
+        hopeless = response.get("failedandunresolvablenodes") or {}
         return rejections | {name: unresolvable(why) for name, why in hopeless.items()}
 
     async def _prioritize(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> dict[str, int]:
         """The scores by node; {} if the extender does not respond."""
         try:
-            answer = await self._post(self._config.prioritize_verb, self._arguments(pod, nodes))
-            return {each["host"]: int(each["score"]) for each in map(_lowered, answer)}
+            response = await self._post(self._config.prioritize_verb, self._arguments(pod, nodes))
+            return {each["host"]: int(each["score"]) for each in map(_lowered, response)}
         except (ServerUnreachableError, KeyError, TypeError, ValueError) as failure:
             log.warning("pod %s: %s: no scores: %r", pod.name, self.name, failure)
             return {}
@@ -135,25 +137,25 @@ class Extender:
     # ---- the decision ----
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
-        verdict = self._verdict
-        return SUCCESS if verdict is not None and verdict.pod == pod.key and verdict.rejections else SKIP
+        result = self._result
+        return SUCCESS if result is not None and result.pod == pod.key and result.rejections else SKIP
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
-        assert self._verdict is not None
-        return self._verdict.rejections.get(node.name, SUCCESS)
+        assert self._result is not None
+        return self._result.rejections.get(node.name, SUCCESS)
 
     def pre_score(self, state: CycleState, pod: PodInfo, nodes: object) -> Status:
-        verdict = self._verdict
-        return SUCCESS if verdict is not None and verdict.pod == pod.key and verdict.scores else SKIP
+        result = self._result
+        return SUCCESS if result is not None and result.pod == pod.key and result.scores else SKIP
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        assert self._verdict is not None
-        return self._verdict.scores.get(node.name, 0) * POINTS_PER_SCORE
+        assert self._result is not None
+        return self._result.scores.get(node.name, 0) * POINTS_PER_SCORE
 
     def reserve(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
         """Rejects a node that was not in the request to the extender, because it did not fit then."""
-        verdict = self._verdict
-        is_known = verdict is None or verdict.pod != pod.key or node_name in verdict.asked
+        result = self._result
+        is_known = result is None or result.pod != pod.key or node_name in result.asked
         return SUCCESS if is_known else unschedulable("the nodes have changed meanwhile")
 
     # ---- afterwards ----
@@ -171,11 +173,11 @@ class Extender:
         }
         field = "NodeNameToMetaVictims" if self._config.sends_names else "NodeNameToVictims"
         try:
-            answer = _lowered(await self._post(self._config.preempt_verb, {"Pod": pod.pod, field: by_name}))
+            response = _lowered(await self._post(self._config.preempt_verb, {"Pod": pod.pod, field: by_name}))
         except ServerUnreachableError as failure:
             log.warning("pod %s: %s: preemption: %s", pod.name, self.name, failure)
             return candidates if self._config.is_ignorable else ()
-        allowed = {name: _lowered(each) for name, each in (answer.get("nodenametometavictims") or {}).items()}
+        allowed = {name: _lowered(each) for name, each in (response.get("nodenametometavictims") or {}).items()}
         narrowed = []
         for each in candidates:
             if each.node_name in allowed:
@@ -191,10 +193,10 @@ class Extender:
         key = pod.key
         message = {"PodName": key.name, "PodNamespace": key.namespace, "PodUID": key.uid, "Node": node_name}
         try:
-            answer = _lowered(await self._post(self._config.bind_verb, message))
+            response = _lowered(await self._post(self._config.bind_verb, message))
         except ServerUnreachableError as failure:
             return error(str(failure))
-        return error(str(answer["error"])) if answer.get("error") else SUCCESS
+        return error(str(response["error"])) if response.get("error") else SUCCESS
 
     async def close(self) -> None:
         await self._transport.close()

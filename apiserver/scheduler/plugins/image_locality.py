@@ -36,9 +36,9 @@ class ImageTracker:
         self._nodes: Counter[int] = Counter()  # index of an image → number of nodes that have it
 
     def copy_for(self, pod: PodInfo) -> ImageTracker:
-        twin = ImageTracker(self._images)
-        twin._sizes, twin._nodes = self._sizes.copy(), self._nodes.copy()
-        return twin
+        clone = ImageTracker(self._images)
+        clone._sizes, clone._nodes = self._sizes.copy(), self._nodes.copy()
+        return clone
 
     def add_node(self, node: NodeInfo) -> None:
         known = {

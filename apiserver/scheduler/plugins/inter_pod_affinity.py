@@ -1,13 +1,13 @@
-"""InterPodAffinity: places pods in the same domain (host, zone, …) as other pods, or in another one.
+"""InterPodAffinity: places pods in the same topology domain (host, zone, …) as other pods, or in another one.
 
 Filters: every required affinity term needs a matching pod in the node's domain, unless the terms match the pod itself and no
 other pod; a required anti-affinity term excludes domains with a matching pod; and the required anti-affinity terms of existing
 pods exclude the pods that they match. Scores: the weights of preferred terms, both the pod's own and those of existing pods.
 
-For each class of equal pods, matching pods and weights are summed up by domain. For the key kubernetes.io/hostname, every node is
+For each equivalence class, matching pods and weights are summed up by domain. For the key kubernetes.io/hostname, every node is
 a domain.
 
-Source: Kubernetes, Inter-pod affinity and anti-affinity; the order and texts of the reasons are kube-scheduler's.
+Source: Kubernetes, Inter-pod affinity and anti-affinity; the order and wording of the reasons are kube-scheduler's.
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ class AffinityTracker:
         self._matches_itself = bool(self._required) and all(self._matches(term, pod) for term in self._required)
 
     def copy_for(self, pod: PodInfo) -> AffinityTracker:
-        twin = AffinityTracker(pod, self._keys, self._namespaces, self._required_weight, self._own_only)
-        twin._sums = tuple([sums.copy() for sums in self._sums])
-        twin._nodes = {name: (labels, pods.copy()) for name, (labels, pods) in self._nodes.items()}
-        return twin
+        clone = AffinityTracker(pod, self._keys, self._namespaces, self._required_weight, self._own_only)
+        clone._sums = tuple([sums.copy() for sums in self._sums])
+        clone._nodes = {name: (labels, pods.copy()) for name, (labels, pods) in self._nodes.items()}
+        return clone
 
     def _matches(self, term: AffinityTerm, pod: PodInfo) -> bool:
         return term.matches(pod.key.namespace, pod.labels, self._namespaces)
@@ -124,33 +124,35 @@ class AffinityTracker:
     def _host(self, host: str) -> tuple[int, ...]:
         return tuple(sums.get((HOSTNAME, host), 0) for sums in self._sums)
 
-    def _sum(self, kind: int, key: str, part: Any) -> int:
-        found: int = part[kind] if key == HOSTNAME else self._sums[kind].get((key, part), 0)
+    def _sum(self, kind: int, key: str, domain: Any) -> int:
+        found: int = domain[kind] if key == HOSTNAME else self._sums[kind].get((key, domain), 0)
         return found
 
     def filter(self, group: tuple[Any, ...]) -> Status:
-        parts = dict(group)
+        domains = dict(group)
         if self._required:
-            if any(term.topology_key not in parts for term in self._required):
+            if any(term.topology_key not in domains for term in self._required):
                 return AFFINITY_UNMET
-            is_near = all(self._sum(AFFINITY, term.topology_key, parts[term.topology_key]) for term in self._required)
+            is_near = all(self._sum(AFFINITY, term.topology_key, domains[term.topology_key]) for term in self._required)
             if not is_near and (self._sums[AFFINITY] or not self._matches_itself):
                 return AFFINITY_UNMET
         for kind, rejection in ((ANTI_AFFINITY, ANTI_AFFINITY_UNMET), (EXCLUDED, EXCLUDED_BY_PODS)):
-            if self._sums[kind] and any(self._sum(kind, key, part) for key, part in group):
+            if self._sums[kind] and any(self._sum(kind, key, domain) for key, domain in group):
                 return rejection
         return SUCCESS
 
     def score(self, groups: Mapping[tuple[Any, ...], int]) -> dict[Any, int]:
         if not self._sums[PREFERRED]:
             return {}
-        raw = {group: sum(self._sum(PREFERRED, key, part) for key, part in group) for group in groups}
+        raw = {group: sum(self._sum(PREFERRED, key, domain) for key, domain in group) for group in groups}
         low, width = min(raw.values()), max(raw.values()) - min(raw.values())
         return {group: int(MAX_NODE_SCORE * ((value - low) / width)) if width else 0 for group, value in raw.items()}
 
 
 class InterPodAffinity:
-    """hard_pod_affinity_weight: the weight of required affinity terms of existing pods, in the scores of the pods they match."""
+    """`hard_pod_affinity_weight` is the score that an existing pod's required affinity term gives to pods that match
+    it.
+    """
 
     name = "InterPodAffinity"
     events = ("Node/Add", "Node/Update", "Pod/Add", "Pod/Update", "Pod/Delete")

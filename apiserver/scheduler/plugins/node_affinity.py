@@ -16,7 +16,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 
 MANY_TERMS = 20
-"""For pods with more required terms, results are kept: preemption asks for each node as often as it has pods."""
+"""Results are cached for pods with more required terms, because preemption filters a node once per pod on it."""
 
 
 def _node_affinity(pod: PodInfo) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""NodeResourcesFit: filters nodes without enough free resources for the pod's requests, and scores the others by a strategy:
+"""NodeResourcesFit: filters out nodes with insufficient resources, and scores the others by a strategy.
 
     LeastAllocated            prefers emptier nodes (the default)
     MostAllocated             prefers fuller nodes, so that others stay empty

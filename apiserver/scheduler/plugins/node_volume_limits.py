@@ -1,11 +1,11 @@
-"""NodeVolumeLimits: filters nodes to which a storage driver can attach no further volumes. The limits are in the CSINode."""
+"""NodeVolumeLimits: filters out nodes that have reached a CSI driver's attach limit, as reported in the CSINode."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator
 
-from apiserver.client import InformerFactory, Store
+from apiserver.client import Indexer, InformerFactory
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
@@ -20,14 +20,14 @@ class NodeVolumeLimits:
 
     def __init__(self) -> None:
         self._storage: Storage | None = None
-        self._nodes = Store()
+        self._nodes = Indexer()
 
     def use(self, informers: InformerFactory) -> None:
         self._storage = Storage.follow(informers)
         self._nodes = informers.informer(CSI_NODES).store
 
     def _volumes_of(self, pod: PodInfo) -> Iterator[tuple[str, str]]:
-        """(driver, id of the volume) for each claim; if it is not bound yet: (driver that will provision the volume, claim)."""
+        """Yields (driver, volume handle) for each bound PVC, and (provisioner, PVC key) for each unbound one."""
         assert self._storage is not None
         for claim in self._storage.claims_of(pod):
             volume = self._storage.volume_of(claim)

@@ -4,7 +4,7 @@ DoNotSchedule filters: no domain may get more than maxSkew pods above the emptie
 fewer matching pods are better. Pods without constraints are spread over hosts and zones by Kubernetes' default constraints:
 together with the pods of the same ReplicaSet, StatefulSet or ReplicationController, otherwise with those of the same Services.
 
-For each class of equal pods, the matching pods are counted by domain. For the key kubernetes.io/hostname, every node is a domain.
+For each equivalence class, the matching pods are counted by domain. For the key kubernetes.io/hostname, every node is a domain.
 
 Source: Kubernetes, Pod Topology Spread Constraints; KEP-895, KEP-3022 (minDomains), KEP-3094 (inclusion policies).
 """
@@ -30,7 +30,7 @@ NO_LABEL = unresolvable("node(s) didn't match pod topology spread constraints (m
 TOO_SKEWED = unschedulable("node(s) didn't match pod topology spread constraints")
 
 
-class Constraint(NamedTuple):
+class SpreadConstraint(NamedTuple):
     """A topology spread constraint of a pod."""
 
     # The node label whose values are the domains.
@@ -39,7 +39,7 @@ class Constraint(NamedTuple):
     is_hard: bool
     # The largest allowed difference between the numbers of pods of two domains.
     max_skew: int
-    # Of the pods that are counted; None: the pods of the same owner.
+    # Selects the pods to count. None selects the pods of the same owner.
     selector: LabelSelector | None
     min_domains: int = 1
     # Whether domains count only if the pod could run there.
@@ -47,14 +47,14 @@ class Constraint(NamedTuple):
     honors_taints: bool = False
 
 
-DEFAULTS = [Constraint(HOSTNAME, False, 3, None), Constraint(ZONE, False, 5, None)]
+DEFAULTS = [SpreadConstraint(HOSTNAME, False, 3, None), SpreadConstraint(ZONE, False, 5, None)]
 
 
-def _parse(spec: dict[str, Any], labels: Mapping[str, str]) -> Constraint:
+def _parse(spec: dict[str, Any], labels: Mapping[str, str]) -> SpreadConstraint:
     selector = dict(spec.get("labelSelector") or {})
     own = {key: labels[key] for key in spec.get("matchLabelKeys") or () if key in labels}
     selector["matchLabels"] = {**(selector.get("matchLabels") or {}), **own}
-    return Constraint(
+    return SpreadConstraint(
         spec["topologyKey"],
         spec.get("whenUnsatisfiable") == "DoNotSchedule",
         int(spec.get("maxSkew") or 1),
@@ -74,9 +74,9 @@ class Domains:
         self._levels: Counter[int] = Counter()
 
     def copy(self) -> Domains:
-        twin = Domains()
-        twin.nodes, twin.pods, twin._levels = self.nodes.copy(), self.pods.copy(), self._levels.copy()
-        return twin
+        clone = Domains()
+        clone.nodes, clone.pods, clone._levels = self.nodes.copy(), self.pods.copy(), self._levels.copy()
+        return clone
 
     def add_node(self, domain: str) -> None:
         if domain not in self.pods:
@@ -108,9 +108,10 @@ class Domains:
         return 0 if len(self.pods) < min_domains else min(self._levels, default=0)
 
 
-class Place(NamedTuple):
-    """A node and one constraint. domain: None if the node has no such label. counts: whether its pods are counted in the domain,
-    which a constraint does not need if every node is a domain and none is excluded.
+class NodeDomain(NamedTuple):
+    """A node's domain for one constraint (None without the label), and whether its pods count towards that domain.
+
+    Counting is unnecessary if every node is a domain and none is excluded.
     """
 
     domain: str | None
@@ -120,38 +121,42 @@ class Place(NamedTuple):
 class SpreadTracker:
     """The group of a node contains its domain for each constraint, or its number of matching pods for the key HOSTNAME."""
 
-    def __init__(self, pod: PodInfo, constraints: Iterable[Constraint], *, needs_all_labels: bool) -> None:
+    def __init__(self, pod: PodInfo, constraints: Iterable[SpreadConstraint], *, needs_all_labels: bool) -> None:
         self._pod = pod
         self._constraints = list(constraints)
         self.filters = any(constraint.is_hard for constraint in self._constraints)
         self._domains = [Domains() for _ in self._constraints]
         self._needs_all_labels = needs_all_labels
-        self._places: dict[str, list[Place]] = {}
+        self._places: dict[str, list[NodeDomain]] = {}
         self._matching: dict[str, list[int]] = {}  # for nodes with matching pods: their number, for each constraint
         self._no_pods = [0] * len(self._constraints)
-        self._is_choosy = not pod.spec.keys().isdisjoint(("nodeSelector", "affinity"))
+        self._selects_nodes = not pod.spec.keys().isdisjoint(("nodeSelector", "affinity"))
         self._is_by_owner = all(constraint.selector is None for constraint in self._constraints)
         self._counts_itself = [self._matches(constraint, pod) for constraint in self._constraints]
 
     def copy_for(self, pod: PodInfo) -> SpreadTracker:
-        twin = SpreadTracker(pod, self._constraints, needs_all_labels=self._needs_all_labels)
-        twin._places, twin._domains = self._places.copy(), [domains.copy() for domains in self._domains]
-        return twin
+        clone = SpreadTracker(pod, self._constraints, needs_all_labels=self._needs_all_labels)
+        clone._places, clone._domains = self._places.copy(), [domains.copy() for domains in self._domains]
+        return clone
 
-    def _matches(self, constraint: Constraint, other: PodInfo) -> bool:
+    def _matches(self, constraint: SpreadConstraint, other: PodInfo) -> bool:
         if other.is_terminating or other.key.namespace != self._pod.key.namespace:
             return False
         if constraint.selector is None:
             return other.owner == self._pod.owner
         return constraint.selector.matches(other.labels)
 
-    def _includes(self, constraint: Constraint, node: NodeInfo) -> bool:
+    def _includes(self, constraint: SpreadConstraint, node: NodeInfo) -> bool:
         """Whether the node's pods are counted: by nodeAffinityPolicy, nodeTaintsPolicy, and the labels that it needs."""
         if self._needs_all_labels:
             alike = [each.key for each in self._constraints if each.is_hard is constraint.is_hard]
             if any(key not in node.labels for key in alike):
                 return False
-        if self._is_choosy and constraint.honors_affinity and not node_matches(self._pod.spec, node.name, node.labels):
+        if (
+            self._selects_nodes
+            and constraint.honors_affinity
+            and not node_matches(self._pod.spec, node.name, node.labels)
+        ):
             return False
         if not constraint.honors_taints:
             return True
@@ -165,7 +170,7 @@ class SpreadTracker:
         for constraint, domains in zip(self._constraints, self._domains, strict=True):
             domain = node.labels.get(constraint.key)
             has_domains = constraint.is_hard or constraint.key != HOSTNAME
-            place = Place(domain, domain is not None and has_domains and self._includes(constraint, node))
+            place = NodeDomain(domain, domain is not None and has_domains and self._includes(constraint, node))
             places.append(place)
             if domain is not None and place.counts:
                 domains.add_node(domain)
@@ -207,16 +212,18 @@ class SpreadTracker:
                 group.append(count if place.counts or not constraint.is_hard else 0)
         return tuple(group)
 
-    def _pods(self, index: int, part: str | int) -> int:
-        return part if isinstance(part, int) else self._domains[index].pods.get(part, 0)
+    def _pods(self, index: int, domain_or_count: str | int) -> int:
+        return (
+            domain_or_count if isinstance(domain_or_count, int) else self._domains[index].pods.get(domain_or_count, 0)
+        )
 
     def filter(self, group: tuple[str | int | None, ...]) -> Status:
-        for index, (constraint, part) in enumerate(zip(self._constraints, group, strict=True)):
+        for index, (constraint, domain_or_count) in enumerate(zip(self._constraints, group, strict=True)):
             if constraint.is_hard:
-                if part is None:
+                if domain_or_count is None:
                     return NO_LABEL
                 lowest = self._domains[index].lowest(constraint.min_domains)
-                if self._pods(index, part) + self._counts_itself[index] - lowest > constraint.max_skew:
+                if self._pods(index, domain_or_count) + self._counts_itself[index] - lowest > constraint.max_skew:
                     return TOO_SKEWED
         return SUCCESS
 
@@ -230,9 +237,9 @@ class SpreadTracker:
         for group in scored:
             crowd = 0.0
             for index, factor in factors.items():
-                part = group[index]
-                if part is not None:
-                    crowd += self._pods(index, part) * factor + self._constraints[index].max_skew - 1
+                domain_or_count = group[index]
+                if domain_or_count is not None:
+                    crowd += self._pods(index, domain_or_count) * factor + self._constraints[index].max_skew - 1
             raw[group] = round(crowd)
         top, low = max(raw.values(), default=0), min(raw.values(), default=0)
         scores = dict.fromkeys(groups, 0)
@@ -248,7 +255,9 @@ class SpreadTracker:
 
 
 class PodTopologySpread:
-    """defaulting_type: for pods without constraints: "List": default_constraints; "System": Kubernetes' default constraints."""
+    """Pods without constraints get `default_constraints` if `defaulting_type` is "List", or the built-in ones for
+    "System".
+    """
 
     name = "PodTopologySpread"
     events = ("Node/Add", "Node/Update", "Node/Delete", "Pod/Add", "Pod/Update", "Pod/Delete")

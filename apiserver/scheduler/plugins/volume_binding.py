@@ -1,16 +1,16 @@
-"""VolumeBinding: chooses nodes where the pod's volumes can be mounted, and gets volumes for claims that wait for their first pod.
+"""VolumeBinding: filters nodes by the pod's PersistentVolumes, and binds WaitForFirstConsumer PVCs.
 
-    pre_filter  the claims of the pod: bound ones, and those whose class waits for the first consumer; others must be bound first
-    filter      the node reaches the bound volumes; for each open claim there is a free volume, or the class can provision one,
-                for which the driver has room (CSIStorageCapacity)
-    reserve     the free volumes are reserved, so that no other pod gets them
-    pre_bind    writes the claim's name into the chosen volume, or the node's name into the claim, for the provisioner; then waits
-                until all claims are bound
+    pre_filter  sorts the pod's PVCs into bound and WaitForFirstConsumer ones; any others must be bound first
+    filter      the node reaches the bound PVs; each unbound PVC has an available PV, or its StorageClass can provision
+                one within the driver's CSIStorageCapacity
+    reserve     reserves the available PVs, so that no other pod gets them
+    pre_bind    sets the PV's claimRef, or the PVC's selected node for the provisioner; then waits until all PVCs are
+                bound
 
-apiserver/objects/placement/volumes.py matches claims and volumes; apiserver/controllers/volume_binder.py binds them, or a real
-kube-controller-manager does.
+apiserver/objects/placement/volumes.py matches PVCs and PVs. apiserver/controllers/volume_binder.py binds them, or a
+real kube-controller-manager does.
 
-Source: Kubernetes, Storage Classes (volume binding mode); the order and texts of the reasons are kube-scheduler's.
+Source: Kubernetes, Storage Classes (volume binding mode); the order and wording of the reasons are kube-scheduler's.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from apiserver.objects.placement import (
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
     SELECTED_NODE,
-    claim_of,
     is_bound_claim,
+    pvc_name_of,
     smallest_volume,
-    volume_reaches,
-    waits_for_pod,
+    volume_fits_node,
+    waits_for_first_consumer,
 )
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
@@ -42,45 +42,46 @@ UNBOUND = unresolvable("pod has unbound immediate PersistentVolumeClaims")
 VOLUME_GONE = unresolvable("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)")
 VOLUME_ELSEWHERE = unresolvable("node(s) didn't match PersistentVolume's node affinity")
 NO_VOLUME = unresolvable("node(s) didn't find available persistent volumes to bind")
-NO_ROOM = unresolvable("node(s) did not have enough free storage")
+NO_CAPACITY = unresolvable("node(s) did not have enough free storage")
 
 ByHost = Mapping[str, list[Object]]
 """Free volumes by the only host that reaches them; "": volumes that several hosts may reach."""
 
 
-class Reservation(NamedTuple):
-    """Reserves a volume for a claim of a pod that is being bound. volume: its name; "" if it has to be provisioned."""
+class VolumeReservation(NamedTuple):
+    """Reserves a PV for a PVC of a pod that is being bound. `volume` is its name, or "" if it must be provisioned."""
 
     pod: PodKey
     node_name: str
     volume: str
 
 
-class OpenClaim(NamedTuple):
-    """A claim that is bound after a node is chosen."""
+class UnboundClaim(NamedTuple):
+    """A WaitForFirstConsumer PVC, which is bound after a node is chosen."""
 
     claim: Object
     # The node, if another pod has chosen it already, or "".
     selected: str
-    # The free volumes that suit the claim.
+    # The available PVs that match the PVC.
     volumes: ByHost
     can_provision: bool
     # The allowedTopologies of its class.
     zones: list[Object]
-    # Selectors of the nodes with room for a new volume; None: not known.
-    with_room: list[LabelSelector] | None
+    # Selects the nodes with capacity for a new volume. None if unknown.
+    with_capacity: list[LabelSelector] | None
 
-    def has_room(self, node: NodeInfo) -> bool:
-        return self.with_room is None or any(selector.matches(node.labels) for selector in self.with_room)
+    def has_capacity(self, node: NodeInfo) -> bool:
+        return self.with_capacity is None or any(selector.matches(node.labels) for selector in self.with_capacity)
 
 
-class Needs(NamedTuple):
-    """The bound volumes (None: missing) and open claims of a pod. chosen: for each node that fits, the free volume for each open
-    claim; None: a new one is provisioned.
+class PodVolumes(NamedTuple):
+    """A pod's bound PVs (None if missing) and unbound PVCs.
+
+    `chosen` has the PV for each unbound PVC on each feasible node. None means that one is provisioned.
     """
 
     bound: list[Object | None]
-    open: list[OpenClaim]
+    open: list[UnboundClaim]
     chosen: dict[str, list[tuple[Object, Object | None]]]
 
 
@@ -103,7 +104,7 @@ def _allows(topologies: list[Object], labels: Mapping[str, str]) -> bool:
 
 
 class VolumeBinding:
-    """bind_timeout_seconds: how long to wait until the claims of a pod are bound."""
+    """`bind_timeout_seconds` limits the wait until the PVCs of a pod are bound."""
 
     name = "VolumeBinding"
     events = (
@@ -114,7 +115,7 @@ class VolumeBinding:
         self.binding_limit_s = float(bind_timeout_seconds)
         self._client = client
         self._storage: Storage | None = None
-        self._reserved: dict[str, Reservation] = {}  # by uid of the claim, until that is bound
+        self._reserved: dict[str, VolumeReservation] = {}  # by uid of the claim, until that is bound
         self._changed: dict[str, asyncio.Event] = {}  # by the key of a claim
 
     def use(self, informers: InformerFactory) -> None:
@@ -140,14 +141,14 @@ class VolumeBinding:
             assert claim is not None
             if is_bound_claim(claim):
                 bound.append(self._storage.volume_of(claim))
-            elif waits_for_pod(self._storage.class_of(claim)) and not claim["spec"].get("volumeName"):
+            elif waits_for_first_consumer(self._storage.class_of(claim)) and not claim["spec"].get("volumeName"):
                 waiting.append(claim)
             else:
                 return UNBOUND
-        state[self.name] = Needs(bound, [self._open(self._storage, claim) for claim in waiting], {})
+        state[self.name] = PodVolumes(bound, [self._open(self._storage, claim) for claim in waiting], {})
         return SUCCESS
 
-    def _open(self, storage: Storage, claim: Object) -> OpenClaim:
+    def _open(self, storage: Storage, claim: Object) -> UnboundClaim:
         annotations, uid = claim["metadata"].get("annotations") or {}, claim["metadata"]["uid"]
         storage_class = storage.class_of(claim) or {}
         reserved = self._reserved.get(uid)
@@ -156,27 +157,29 @@ class VolumeBinding:
         for volume in storage.volumes_for(claim):
             if volume["metadata"]["name"] not in taken:
                 by_host.setdefault(_host_of(volume), []).append(volume)
-        return OpenClaim(
+        return UnboundClaim(
             claim, annotations.get(SELECTED_NODE) or (reserved.node_name if reserved else ""), by_host,
             storage_class.get("provisioner") != NO_PROVISIONER, storage_class.get("allowedTopologies") or [],
-            storage.nodes_with_room(claim),
+            storage.nodes_with_capacity(claim),
         )  # fmt: skip
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
-        needs: Needs = state[self.name]
+        needs: PodVolumes = state[self.name]
         if None in needs.bound:
             return VOLUME_GONE
-        if not all(volume_reaches(volume, node.name, node.labels) for volume in needs.bound if volume is not None):
+        if not all(volume_fits_node(volume, node.name, node.labels) for volume in needs.bound if volume is not None):
             return VOLUME_ELSEWHERE
         chosen: list[tuple[Object, Object | None]] = []
-        for wish in needs.open:
-            found = None if wish.selected else _choose(wish.volumes, node, [volume for _, volume in chosen])
-            can_provision = wish.can_provision and _allows(wish.zones, node.labels)
-            if wish.selected not in ("", node.name) or (found is None and not can_provision and not wish.selected):
+        for unbound in needs.open:
+            found = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])
+            can_provision = unbound.can_provision and _allows(unbound.zones, node.labels)
+            if unbound.selected not in ("", node.name) or (
+                found is None and not can_provision and not unbound.selected
+            ):
                 return NO_VOLUME
-            if found is None and not wish.has_room(node):
-                return NO_ROOM
-            chosen.append((wish.claim, found))
+            if found is None and not unbound.has_capacity(node):
+                return NO_CAPACITY
+            chosen.append((unbound.claim, found))
         needs.chosen[node.name] = chosen
         return SUCCESS
 
@@ -186,7 +189,7 @@ class VolumeBinding:
         chosen = _chosen(state, node_name)
         for claim, volume in chosen:
             name = volume["metadata"]["name"] if volume is not None else ""
-            self._reserved.setdefault(claim["metadata"]["uid"], Reservation(pod.key, node_name, name))
+            self._reserved.setdefault(claim["metadata"]["uid"], VolumeReservation(pod.key, node_name, name))
         return SUCCESS if chosen else SKIP
 
     def unreserve(self, state: CycleState, pod: PodInfo, node_name: str) -> None:
@@ -215,7 +218,9 @@ class VolumeBinding:
         return SUCCESS
 
     async def _write(self, claim: Object, volume: Object | None, node_name: str) -> None:
-        """Writes the decision for the binder, unless that is done. Raises StatusError, Conflict if the volume has changed."""
+        """Writes the decision for the PV controller, if necessary. Raises StatusError, with Conflict if the PV has
+        changed.
+        """
         if self._client is None:
             return
         metadata = claim["metadata"]
@@ -233,7 +238,7 @@ class VolumeBinding:
             await self._client.patch(VOLUMES, volume["metadata"]["name"], patch)
 
     async def _wait(self, claim: Object, *, is_provisioned: bool) -> Status:
-        """Returns when the binder has bound the claim, or provisioning fails: the provisioner then removes the selected node."""
+        """Waits until the PVC is bound, or until the provisioner signals failure by removing the selected node."""
         assert self._storage is not None
         metadata, was_selected = claim["metadata"], False
         key = f"{metadata['namespace']}/{metadata['name']}"
@@ -251,14 +256,14 @@ class VolumeBinding:
 
 
 def _chosen(state: CycleState, node_name: str) -> list[tuple[Object, Object | None]]:
-    needs: Needs | None = state.get(VolumeBinding.name)
+    needs: PodVolumes | None = state.get(VolumeBinding.name)
     return needs.chosen.get(node_name, []) if needs is not None else []
 
 
 def _rejection(pod: PodInfo, name: str, claim: Object | None) -> str:
-    """Why the pod fits on no node because of this claim; "" if the claim is valid."""
+    """Returns why this PVC makes the pod unschedulable on every node, or "" if it is valid."""
     is_ephemeral = any(
-        "ephemeral" in volume and claim_of(volume, pod.key.name) == name for volume in pod.spec["volumes"]
+        "ephemeral" in volume and pvc_name_of(volume, pod.key.name) == name for volume in pod.spec["volumes"]
     )
     if claim is None and is_ephemeral:
         return f'waiting for ephemeral volume controller to create the persistentvolumeclaim "{name}"'
@@ -278,5 +283,5 @@ def _choose(volumes: ByHost, node: NodeInfo, others: Collection[Object | None]) 
     """The smallest volume that the node reaches and that is not among the others."""
     near = [*volumes.get(node.labels.get(HOSTNAME) or node.name, ()), *volumes.get("", ())]
     return smallest_volume(
-        volume for volume in near if volume not in others and volume_reaches(volume, node.name, node.labels)
+        volume for volume in near if volume not in others and volume_fits_node(volume, node.name, node.labels)
     )

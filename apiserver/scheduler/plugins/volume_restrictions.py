@@ -1,4 +1,4 @@
-"""VolumeRestrictions: rejects a second pod that uses a claim with the access mode ReadWriteOncePod."""
+"""VolumeRestrictions: rejects a second pod that uses a PVC with the access mode ReadWriteOncePod."""
 
 from __future__ import annotations
 

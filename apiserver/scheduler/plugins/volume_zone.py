@@ -1,4 +1,4 @@
-"""VolumeZone: filters nodes outside the zone or region that the labels of a volume name.
+"""VolumeZone: filters out nodes outside the zone or region in a PersistentVolume's labels.
 
 Newer volumes have a node affinity instead (volume_binding.py).
 """
@@ -13,7 +13,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.storage import CLAIM_EVENTS, Storage
 
-PLACES = (
+TOPOLOGY_LABELS = (
     "topology.kubernetes.io/zone", "topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/zone",
     "failure-domain.beta.kubernetes.io/region",
 )  # fmt: skip
@@ -39,14 +39,14 @@ class VolumeZone:
             for volume in volumes
             if volume is not None
             for label, value in (volume["metadata"].get("labels") or {}).items()
-            if label in PLACES
+            if label in TOPOLOGY_LABELS
         ]
         state[self.name] = places
         return SUCCESS if places else SKIP
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         """Allows every volume on nodes without labels for a zone or region."""
-        if not any(label in node.labels for label in PLACES):
+        if not any(label in node.labels for label in TOPOLOGY_LABELS):
             return SUCCESS
         fits = all(node.labels.get(label) in values for label, values in state[self.name])
         return SUCCESS if fits else ELSEWHERE

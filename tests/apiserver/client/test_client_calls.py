@@ -116,7 +116,7 @@ async def test_an_expired_page_restarts_the_list(client, api):
     assert len(items) == 5
 
 
-async def test_requests_rejected_with_429_are_repeated_after_retry_after(client, api, clock, settle):
+async def test_requests_rejected_with_429_are_retried_after_retry_after(client, api, clock, settle):
     throttled = StatusError(429, "TooManyRequests", "later")
     api.fail("POST", throttled, times=2, headers={"Retry-After": "3"})
     task = asyncio.create_task(client.create("pods", POD))
@@ -238,7 +238,7 @@ async def test_every_warning_of_an_http_response_is_passed_on(server):
     assert warnings == ['one, "two"', "three"]
 
 
-async def test_an_http_error_without_a_status_object_raises_its_text(server):
+async def test_an_http_error_without_a_status_object_raises_its_body(server):
     url, _, handlers = server
 
     async def respond(request):

@@ -1,4 +1,4 @@
-"""Events: repeated ones are counted, and similar or frequent ones are combined and limited as in client-go."""
+"""The event recorder: duplicates are counted, similar events are aggregated, and all are rate-limited as in client-go."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ async def test_new_events_are_dropped_while_the_queue_is_full(recorder, caplog):
     await recorder.close()
 
 
-async def test_the_tenth_similar_event_and_further_ones_are_combined(recorder, api):
+async def test_the_tenth_similar_event_and_further_ones_are_aggregated(recorder, api):
     for number in range(15):
         recorder.event(POD, "Normal", "SuccessfulCreate", f"Created pod: r-{number}")
     await recorder.flushed()
@@ -114,7 +114,7 @@ async def test_the_tenth_similar_event_and_further_ones_are_combined(recorder, a
     assert combined["message"] == "(combined from similar events): Created pod: r-14" and combined["count"] == 6
 
 
-async def test_events_about_one_object_are_limited(recorder, api, clock):
+async def test_events_about_one_object_are_rate_limited(recorder, api, clock):
     """25 at once, and one more every 5 minutes."""
     for number in range(60):
         recorder.event(POD, "Normal", f"Reason{number}", "")

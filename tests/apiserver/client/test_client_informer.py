@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from apiserver.client import Informer, InformerFactory, Store, key_of
+from apiserver.client import Indexer, Informer, InformerFactory, key_of
 from apiserver.errors import service_unavailable
 
 
@@ -87,7 +87,7 @@ async def test_after_a_compaction_handlers_see_the_differences(client, api, info
     assert api.requests.count("GET /api/v1/configmaps") == 2
 
 
-async def test_errors_are_retried_with_back_off(client, api, clock, settle, eventually):
+async def test_errors_are_retried_with_backoff(client, api, clock, settle, eventually):
     api.fail("GET /api/v1/configmaps", service_unavailable("starting"), times=4)
     async with InformerFactory(client, clock) as factory:
         informer = factory.informer("configmaps")
@@ -122,7 +122,7 @@ async def test_a_handler_that_raises_does_not_affect_others(client, informer, se
     assert log.lines == ["add a"] and "a handler of v1/configmaps raised" in caplog.text
 
 
-async def test_a_factory_shares_watches_and_ends_them_after_its_last_user(client, api, clock, settle):
+async def test_a_factory_shares_watches_and_stops_them_after_its_last_user(client, api, clock, settle):
     factory = InformerFactory(client, clock)
     first = factory.informer("configmaps")
     assert factory.informer("v1/configmaps") is first
@@ -138,7 +138,7 @@ async def test_a_factory_shares_watches_and_ends_them_after_its_last_user(client
 
 @given(st.lists(st.tuples(st.integers(0, 5), st.sampled_from(["set", "remove"]), st.sampled_from("xyz"))))
 def test_indices_contain_exactly_the_stored_objects(steps):
-    store, has_colours = Store(), False
+    store, has_colours = Indexer(), False
     for number, verb, colour in steps:
         obj = {"metadata": {"name": f"o{number}", "namespace": f"n{number % 2}", "labels": {"colour": colour}}}
         if verb == "set":
@@ -156,7 +156,7 @@ def test_indices_contain_exactly_the_stored_objects(steps):
 
 
 def test_an_index_keeps_the_order_in_which_objects_appeared():
-    store = Store()
+    store = Indexer()
     for name, version in (("a", "1"), ("b", "2"), ("a", "3")):
         store.set(f"n/{name}", {"metadata": {"name": name, "namespace": "n", "resourceVersion": version}})
     assert [obj["metadata"]["resourceVersion"] for obj in store.by_index("namespace", "n")] == ["3", "2"]

@@ -1,4 +1,4 @@
-"""Informers whose watches send the existing objects first, so that no list request is needed."""
+"""Streaming lists (sendInitialEvents): an informer's watch sends the existing objects, so it needs no list request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the scheduler does with ResourceClaims, for tests without one."""
+"""Allocates and reserves ResourceClaims as the scheduler would, for tests that run without one."""
 
 from __future__ import annotations
 

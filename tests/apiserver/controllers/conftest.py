@@ -1,6 +1,6 @@
-"""Fixtures for tests of controllers: the real API server in process, and a clock that the test moves.
+"""Fixtures for controller tests: the real API server in process, and a virtual clock.
 
-There are no nodes. The test reports the status of pods and ends deletions as a kubelet would: `world.ready(…)`,
+There are no nodes. The test reports the status of pods and completes deletions as a kubelet would: `world.ready(…)`,
 `world.finish(…)`, `world.remove_deleted_pods()`.
 """
 
@@ -43,7 +43,7 @@ def owned_by(*owners: Object, **flags: bool) -> Object:
 
 
 async def cancel(tasks: list[asyncio.Task[None]]) -> None:
-    """Ends controllers. Fails if one of them had already ended by an error."""
+    """Stops controllers. Fails if one of them had already crashed."""
     for task in tasks:
         task.cancel()
     results = await asyncio.gather(*tasks, return_exceptions=True)
@@ -154,7 +154,7 @@ class World:
         return {"type": "Ready", "status": status, "lastTransitionTime": format_time(self.clock.now_s())}
 
     async def finish(self, *names: str, code: int = 0, conditions: Iterable[Object] = ()) -> None:
-        """Ends the containers of these pods with this exit code."""
+        """Terminates the containers of these pods with this exit code."""
         for name in names:
             pod = await self.one("pods", name)
             container = pod["spec"]["containers"][0]["name"]
@@ -175,7 +175,7 @@ class World:
             assert error.reason == "NotFound"  # a controller has deleted it
 
     async def remove_deleted_pods(self) -> None:
-        """Ends the deletion of pods, as a kubelet does once their containers have stopped."""
+        """Completes the deletion of pods, as a kubelet does once their containers have stopped."""
         for name, pod in (await self.pods()).items():
             if "deletionTimestamp" in pod["metadata"]:
                 await self.client.delete("pods", name, "default", grace_period_s=0)

@@ -1,4 +1,4 @@
-"""ClusterRoles that combine the rules of other ClusterRoles, chosen by their labels."""
+"""ClusterRole aggregation: roles that combine the rules of other ClusterRoles, selected by label."""
 
 from __future__ import annotations
 

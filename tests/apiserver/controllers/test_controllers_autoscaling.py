@@ -1,4 +1,4 @@
-"""HorizontalPodAutoscalers in a whole cluster whose time the test moves."""
+"""HorizontalPodAutoscalers (HPA) in a fake cluster with a virtual clock."""
 
 from __future__ import annotations
 
@@ -121,13 +121,13 @@ def jobs(kube: LocalCluster) -> Iterator[type[Jobs]]:
         server.shutdown()
 
 
-def test_workers_end_when_there_is_no_work_and_return_with_it(kube, jobs):
+def test_an_external_metric_scales_to_zero_and_back(kube, jobs):
     target = {"type": "AverageValue", "averageValue": "30"}
     metric = {"type": "External", "external": {"metric": {"name": "jobs"}, "target": target}}
     jobs.waiting = 0
     _scale(kube, metric, minReplicas=0)
     kube.advance(seconds=15)
-    kube.wait("hpa/web", "ScalingActive")  # time does not wait for answers of the metrics server
+    kube.wait("hpa/web", "ScalingActive")  # virtual time does not wait for the metrics server's responses
     kube.advance(minutes=6)
     kube.wait("hpa/web", "ScaledToZero")
     assert _replicas(kube) == 0
@@ -168,7 +168,7 @@ def test_a_missing_target_is_reported(kube):
     assert _events(kube)["FailedGetScale"] == 'deployments.apps "gone" not found'
 
 
-def test_two_autoscalers_of_the_same_pods_do_not_scale(kube):
+def test_two_hpas_of_the_same_pods_do_not_scale(kube):
     with kube.pods("app=web").use(cpu="100m"):
         _scale(kube, CPU, name="other", minReplicas=2, maxReplicas=2)
         kube.advance(seconds=15)

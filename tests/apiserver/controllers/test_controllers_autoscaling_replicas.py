@@ -1,15 +1,15 @@
-"""Computing the number of pods that a metric calls for, and how fast an autoscaler may approach it. Pure functions."""
+"""The HPA's replica calculator, stabilization windows and scaling policies, as pure functions."""
 
 from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.autoscaling.limits import Past, limit
+from apiserver.controllers.autoscaling.limits import ScalingHistory, limit
 from apiserver.controllers.autoscaling.replicas import (
     MetricError,
     Sample,
+    ScaledWorkload,
     Tolerance,
-    Workload,
     by_average,
     by_share,
     by_total,
@@ -35,8 +35,8 @@ def _pod(
     }
 
 
-def _load(*pods: dict, replicas: int | None = None, **tolerance: float) -> Workload:
-    return Workload(len(pods) if replicas is None else replicas, list(pods), NOW_S, Tolerance(**tolerance))
+def _load(*pods: dict, replicas: int | None = None, **tolerance: float) -> ScaledWorkload:
+    return ScaledWorkload(len(pods) if replicas is None else replicas, list(pods), NOW_S, Tolerance(**tolerance))
 
 
 def _samples(**values: int) -> dict[str, Sample]:
@@ -115,12 +115,12 @@ DOWN = {"selectPolicy": "Max", "policies": [{"type": "Percent", "value": 100, "p
 UP = {**DOWN, "stabilizationWindowSeconds": 0}
 
 
-def _limit(current: int, proposed: int, past: Past | None = None, **behavior) -> tuple[int, str, str]:
+def _limit(current: int, proposed: int, past: ScalingHistory | None = None, **behavior) -> tuple[int, str, str]:
     """(replicas, reason of AbleToScale, reason of ScalingLimited) with 2 to 20 pods."""
     spec = {"minReplicas": 2, "maxReplicas": 20}
     if behavior:
         spec["behavior"] = {"scaleUp": UP, "scaleDown": DOWN, **behavior}  # type: ignore[assignment]
-    verdict = limit(past or Past([], []), spec, current, proposed, NOW_S)
+    verdict = limit(past or ScalingHistory([], []), spec, current, proposed, NOW_S)
     return verdict.replicas, verdict.able[1], verdict.limited[1]
 
 
@@ -138,16 +138,16 @@ def test_by_default_the_number_of_pods_at_most_doubles(current, proposed, expect
 
 
 def test_by_default_scaling_down_waits_for_five_minutes():
-    assert _limit(8, 3, Past([(NOW_S - 299, 8)], [])) == (8, "ScaleDownStabilized", "DesiredWithinRange")
-    assert _limit(8, 3, Past([(NOW_S - 301, 8)], [])) == (3, "ReadyForNewScale", "DesiredWithinRange")
+    assert _limit(8, 3, ScalingHistory([(NOW_S - 299, 8)], [])) == (8, "ScaleDownStabilized", "DesiredWithinRange")
+    assert _limit(8, 3, ScalingHistory([(NOW_S - 301, 8)], [])) == (3, "ReadyForNewScale", "DesiredWithinRange")
 
 
 def test_stabilization_windows_delay_both_directions():
-    past = Past([(NOW_S - 50, 6)], [])
+    past = ScalingHistory([(NOW_S - 50, 6)], [])
     slow = {**UP, "stabilizationWindowSeconds": 60}
     assert _limit(5, 9, past, scaleUp=slow) == (6, "ScaleUpStabilized", "DesiredWithinRange")
     quick = {**DOWN, "stabilizationWindowSeconds": 0}
-    assert _limit(8, 3, Past([(NOW_S - 50, 8)], []), scaleDown=quick)[0] == 3
+    assert _limit(8, 3, ScalingHistory([(NOW_S - 50, 8)], []), scaleDown=quick)[0] == 3
 
 
 @pytest.mark.parametrize(
@@ -176,5 +176,5 @@ def test_policies_limit_how_fast_pods_are_removed(policy, select, expected):
 
 def test_earlier_changes_in_the_same_period_count():
     up = {**UP, "policies": [{"type": "Pods", "value": 4, "periodSeconds": 60}]}
-    assert _limit(8, 20, Past([], [(NOW_S - 30, 3)]), scaleUp=up) == (9, "ReadyForNewScale", "ScaleUpLimit")
-    assert _limit(8, 20, Past([], [(NOW_S - 90, 3)]), scaleUp=up)[0] == 12
+    assert _limit(8, 20, ScalingHistory([], [(NOW_S - 30, 3)]), scaleUp=up) == (9, "ReadyForNewScale", "ScaleUpLimit")
+    assert _limit(8, 20, ScalingHistory([], [(NOW_S - 90, 3)]), scaleUp=up)[0] == 12

@@ -1,4 +1,4 @@
-"""Bootstrap tokens sign the address of the cluster, and are deleted when they expire."""
+"""Bootstrap tokens sign the cluster-info ConfigMap, and are deleted when they expire."""
 
 from __future__ import annotations
 

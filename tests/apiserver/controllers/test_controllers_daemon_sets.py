@@ -192,7 +192,7 @@ async def test_failures_long_ago_do_not_delay_the_replacement_of_a_pod(world):
 async def test_a_pod_that_never_appears_in_the_watch_is_created_again(world):
     """This happens if a pod is deleted while the watch is interrupted. The controller waits five minutes for its event.
 
-    Here, a dry run stands for it: the server answers 201 but stores no pod.
+    Here, a dry run simulates that: the server responds with 201 but stores no pod.
     """
 
     class FirstPodAsDryRun(PassingTransport):

@@ -1,4 +1,4 @@
-"""PodDisruptionBudgets, and the protection of volumes and claims in use."""
+"""PodDisruptionBudgets (PDB), and the protection of PVs and PVCs that are in use."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ async def add_replica_set(world, replicas: int) -> dict:
     return await world.client.create("apps/v1/replicasets", {"metadata": metadata, "spec": spec})
 
 
-async def add_budget(world, **spec) -> None:
+async def add_pdb(world, **spec) -> None:
     metadata = {"name": "budget", "namespace": "default"}
     spec = {"selector": {"matchLabels": {"app": "web"}}, **spec}
     await world.client.create(BUDGETS, {"metadata": metadata, "spec": spec})
@@ -48,12 +48,12 @@ async def condition(world) -> tuple[str, str]:
         ({"minAvailable": 5}, (0, 3, 5, 3)),
     ],
 )
-async def test_a_budget_computes_the_allowed_disruptions(world, spec, expected):
+async def test_a_pdb_reports_the_allowed_disruptions(world, spec, expected):
     await world.run("disruption-controller")
     owner = await add_replica_set(world, 4)
     for number in range(3):
         await world.add_pod(f"web-{number}", metadata=owned_by(owner, controller=True))
-    await add_budget(world, **spec)
+    await add_pdb(world, **spec)
     await world.settle()
     assert await counts(world) == expected
     assert await condition(world) == (("True", "SufficientPods") if expected[0] else ("False", "InsufficientPods"))
@@ -61,7 +61,7 @@ async def test_a_budget_computes_the_allowed_disruptions(world, spec, expected):
 
 async def test_events_say_why_pods_cannot_be_evicted(world):
     await world.run("disruption-controller")
-    await add_budget(world, maxUnavailable=1)
+    await add_pdb(world, maxUnavailable=1)
     await world.add_pod("bare")
     await world.settle()
     message = dict(await world.events())["UnmanagedPods"]
@@ -82,16 +82,16 @@ async def test_the_scale_of_a_custom_kind_is_read(world):
     schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     scale = {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
-    definition = {
+    crd_spec = {
         "group": "example.com", "scope": "Namespaced", "names": {"kind": "Proxy", "plural": "proxies"},
         "versions": [{**version, "subresources": {"scale": scale}}],
     }  # fmt: skip
-    definitions = "apiextensions.k8s.io/v1/customresourcedefinitions"
-    await world.client.create(definitions, {"metadata": {"name": "proxies.example.com"}, "spec": definition})
+    crds = "apiextensions.k8s.io/v1/customresourcedefinitions"
+    await world.client.create(crds, {"metadata": {"name": "proxies.example.com"}, "spec": crd_spec})
     made = {"apiVersion": "example.com/v1", "kind": "Proxy", "metadata": {"name": "web", "namespace": "default"}}
 
     async def is_created() -> bool:
-        with ignoring("NotFound"):  # until the definition is established
+        with ignoring("NotFound"):  # until the CRD is established
             await world.client.create("example.com/v1/proxies", {**made, "spec": {"replicas": 3}})
             return True
         return False
@@ -100,7 +100,7 @@ async def test_the_scale_of_a_custom_kind_is_read(world):
     await world.run("disruption-controller")
     owner = await world.one("example.com/v1/proxies", "web")
     await world.add_pod("web-0", metadata=owned_by(owner, controller=True))
-    await add_budget(world, maxUnavailable=3)
+    await add_pdb(world, maxUnavailable=3)
     await world.settle()
     assert await counts(world) == (1, 1, 0, 3)
 
@@ -109,7 +109,7 @@ async def test_a_pod_being_evicted_counts_as_disrupted_for_two_minutes(world):
     await world.run("disruption-controller")
     for number in range(3):
         await world.add_pod(f"web-{number}", nodeName="node-0")
-    await add_budget(world, minAvailable=1)
+    await add_pdb(world, minAvailable=1)
     await world.settle()
     assert (await counts(world))[0] == 2
     now = "2023-11-14T22:13:20Z"
@@ -127,7 +127,7 @@ async def test_a_pod_being_evicted_counts_as_disrupted_for_two_minutes(world):
     assert (await counts(world))[:2] == (1, 2)
 
 
-async def test_a_deleted_claim_is_kept_while_a_pod_uses_it(world):
+async def test_a_deleted_pvc_is_kept_while_a_pod_uses_it(world):
     await world.run("persistentvolumeclaim-protection-controller")
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     metadata = {"name": "data", "namespace": "default"}
@@ -149,7 +149,7 @@ async def test_a_deleted_claim_is_kept_while_a_pod_uses_it(world):
     assert not await world.names("persistentvolumeclaims")
 
 
-async def test_a_deleted_volume_is_kept_while_it_is_bound(world):
+async def test_a_deleted_pv_is_kept_while_it_is_bound(world):
     await world.run("persistentvolume-protection-controller")
     spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/tmp/x"}}
     await world.client.create("persistentvolumes", {"metadata": {"name": "disk"}, "spec": spec})
@@ -164,7 +164,7 @@ async def test_a_deleted_volume_is_kept_while_it_is_bound(world):
 
 
 async def test_conditions_of_other_controllers_are_kept(world):
-    await add_budget(world, minAvailable=1)
+    await add_pdb(world, minAvailable=1)
     other = {"type": "Audited", "status": "True", "reason": "Test", "lastTransitionTime": "2026-01-01T00:00:00Z"}
     await world.client.patch_status(
         BUDGETS, "budget", {"status": {"conditions": [other]}}, "default", patch_type="merge"

@@ -102,7 +102,7 @@ async def test_a_finished_pod_that_is_deleted_at_once_is_counted(jobs):
     assert (await status(jobs))["succeeded"] == 1 and not await jobs.pods()
 
 
-async def test_failed_pods_are_retried_with_back_off_up_to_the_limit(jobs):
+async def test_failed_pods_are_retried_with_backoff_up_to_the_limit(jobs):
     await jobs.client.create(JOBS, job(backoffLimit=1))
     await jobs.settle()
     await jobs.finish(*await active(jobs), code=1)
@@ -118,7 +118,7 @@ async def test_failed_pods_are_retried_with_back_off_up_to_the_limit(jobs):
     assert ("BackoffLimitExceeded", "Job has reached the specified backoff limit") in await jobs.events()
 
 
-async def test_the_back_off_grows_although_failed_pods_are_deleted(jobs):
+async def test_the_backoff_grows_although_failed_pods_are_deleted(jobs):
     await jobs.client.create(JOBS, job())
     await jobs.settle()
     for wait_s in (10.0, 20.0, 40.0):

@@ -1,4 +1,4 @@
-"""The provisioner of volumes in local directories: when it creates a directory, and when it removes one."""
+"""The local volume provisioner: when it creates a directory, and when it removes one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only real machines need: networks for their pods, and CSI volumes that are attached to them.
+"""The controllers that only real machines need: node IPAM and CSI attach/detach.
 
 The expected values are those of a kube-controller-manager.
 """
@@ -22,7 +22,7 @@ async def create(world, resource, name, spec=None, **metadata):
     await world.client.create(resource, obj, "default" if resource in ("pods", "persistentvolumeclaims") else None)
 
 
-async def test_nodes_without_a_network_get_one(world):
+async def test_nodes_without_a_pod_cidr_get_one(world):
     await create(world, "nodes", "simulated", {"podCIDR": "10.255.255.0/24"})
     await world.run("node-ipam-controller")
     await create(world, "nodes", "n1")

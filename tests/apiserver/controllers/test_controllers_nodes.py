@@ -1,11 +1,11 @@
-"""Nodes: their taints, and what happens to the pods of tainted, silent and deleted nodes."""
+"""Node lifecycle, taint eviction and PodGC: what happens to the pods of tainted, unreachable and deleted nodes."""
 
 from __future__ import annotations
 
 import pytest
 
 from apiserver.controllers.node_lifecycle import GATHER_S, GRACE_S, STARTUP_GRACE_S
-from apiserver.controllers.node_zones import USUAL_S, Zones
+from apiserver.controllers.node_zones import NORMAL_INTERVAL_S, Zones
 
 LEASES = "coordination.k8s.io/v1/leases"
 NODE_READY = {"type": "Ready", "status": "True", "lastTransitionTime": "2023-11-14T22:13:20Z"}
@@ -151,17 +151,17 @@ async def test_a_new_node_has_time_to_report(world):
     assert await taints(world) == {("node.kubernetes.io/unreachable", "NoSchedule")}
 
 
-# ---- how many nodes lose their pods
+# ---- eviction rate limits
 
 
 async def lose(world, *, total: int, lost: int) -> list[str]:
-    """Nodes that have the taint that deletes their pods, some time after `lost` of `total` nodes have stopped."""
+    """Returns the nodes with a NoExecute taint, some time after `lost` of `total` nodes have stopped."""
     names = [f"node-{number}" for number in range(total)]
     for name in names:
         await world.client.create("nodes", {"metadata": {"name": name}, "status": {"conditions": [NODE_READY]}})
         await world.client.create(LEASES, {"metadata": {"name": name, "namespace": "kube-node-lease"}})
     await world.settle()
-    for second in range(int(GRACE_S + GATHER_S + USUAL_S) + 1):
+    for second in range(int(GRACE_S + GATHER_S + NORMAL_INTERVAL_S) + 1):
         for name in names[lost:]:
             renewed = {"spec": {"leaseTransitions": second}}
             await world.client.patch(LEASES, name, renewed, "kube-node-lease")
@@ -177,7 +177,7 @@ async def tainted(world) -> list[str]:
 
 
 @pytest.mark.parametrize(("total", "lost", "evicted"), [(3, 3, 0), (5, 3, 0), (6, 3, 2), (3, 2, 2), (1, 1, 0)])
-async def test_few_nodes_lose_their_pods_at_a_time_and_none_if_most_have_stopped(world, total, lost, evicted):
+async def test_evictions_are_rate_limited_and_stop_if_most_nodes_are_unready(world, total, lost, evicted):
     await world.run("node-lifecycle-controller")
     assert len(await lose(world, total=total, lost=lost)) == evicted
 
@@ -190,12 +190,12 @@ async def test_pods_may_stay_if_the_last_node_stops_too(world):
     assert not await tainted(world)
     await world.client.patch(LEASES, "node-2", {"spec": {"leaseTransitions": 99}}, "kube-node-lease")
     await world.client.patch_status("nodes", "node-2", {"status": {"conditions": [NODE_READY]}})
-    world.clock.advance(USUAL_S)
+    world.clock.advance(NORMAL_INTERVAL_S)
     await world.settle()
     assert await tainted(world)
 
 
-def test_large_zones_lose_their_nodes_slowly():
+def test_large_unhealthy_zones_evict_at_the_secondary_rate():
     zones = Zones()
     for number in range(60):
         zones.note(f"node-{number}", (), is_ready=number < 20)
@@ -206,7 +206,7 @@ def test_large_zones_lose_their_nodes_slowly():
     assert len(zones.forget("node-0")) == 0
 
 
-async def test_a_node_made_by_hand_gets_the_labels_that_old_programs_read(world):
+async def test_a_manually_created_node_gets_the_deprecated_beta_labels(world):
     await world.run("node-lifecycle-controller")
     await world.add_node("node-0", {"kubernetes.io/os": "linux", "kubernetes.io/arch": "arm64"})
     await world.settle()
@@ -332,7 +332,7 @@ async def test_pods_of_a_deleted_node_are_marked_as_failed(world):
 
 
 async def test_a_pod_that_is_deleted_before_it_has_a_node_ends_as_failed(world):
-    """Whoever holds it by a finalizer, such as a Job with a podFailurePolicy, waits for its end."""
+    """A finalizer's owner, such as a Job with a podFailurePolicy, waits for the pod to reach a terminal phase."""
     await world.run("pod-garbage-collector-controller")
     await world.add_pod("held", ready=False, metadata={"finalizers": ["example.com/hold"]})
     await world.client.delete("pods", "held", "default")

@@ -1,4 +1,4 @@
-"""Each reconcile decides by one time: it misses nothing, between whichever two of its steps the time passes."""
+"""A reconcile misses no deadline, wherever between two of its clock reads the time jumps."""
 
 from __future__ import annotations
 

@@ -41,8 +41,8 @@ async def test_custom_resources_are_checked_by_their_schema(client, run):
     names = {"plural": "shirts", "singular": "shirt", "kind": "Shirt", "listKind": "ShirtList"}
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": size}}
     spec = {"group": "example.com", "scope": "Namespaced", "names": names, "versions": [version]}
-    definitions = "apiextensions.k8s.io/v1/customresourcedefinitions"
-    await client.create(definitions, {"metadata": {"name": "shirts.example.com"}, "spec": spec})
+    crds = "apiextensions.k8s.io/v1/customresourcedefinitions"
+    await client.create(crds, {"metadata": {"name": "shirts.example.com"}, "spec": spec})
     await client.create(
         POLICIES, policy("p", "example.com", "shirts", "object.spec.size > 1", "object.spec.size == 'L'")
     )

@@ -14,7 +14,7 @@ from kvcluster.cluster import AsyncCluster
 from tests.apiserver.controllers.conftest import World
 
 QUOTAS = "resourcequotas"
-DEFINITIONS = "apiextensions.k8s.io/v1/customresourcedefinitions"
+CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
 def config_map(name: str) -> dict:
@@ -129,7 +129,7 @@ async def test_a_custom_resource_is_counted_after_its_version_has_changed(world)
 
     names = {"plural": "shirts", "kind": "Shirt"}
     spec = {"group": "example.com", "scope": "Namespaced", "names": names, "versions": [version("v1", True)]}
-    await world.client.create(DEFINITIONS, {"metadata": {"name": "shirts.example.com"}, "spec": spec})
+    await world.client.create(CRDS, {"metadata": {"name": "shirts.example.com"}, "spec": spec})
 
     async def is_served(resource: str) -> bool:
         with ignoring("NotFound"):
@@ -142,7 +142,7 @@ async def test_a_custom_resource_is_counted_after_its_version_has_changed(world)
     await add_quota(world, {"count/shirts.example.com": "1"})
     await world.client.create("example.com/v1/shirts", {"metadata": {"name": "a", "namespace": "default"}})
     versions = [version("v1", False), version("v2", True)]
-    await world.client.patch(DEFINITIONS, "shirts.example.com", {"spec": {"versions": versions}})
+    await world.client.patch(CRDS, "shirts.example.com", {"spec": {"versions": versions}})
     await world.until(lambda: is_served("example.com/v2/shirts"))
     await world.until(lambda: has_used(world, **{"count/shirts.example.com": "1"}), step_s=0.02)
     await world.client.delete("example.com/v2/shirts", "a", "default")

@@ -1,4 +1,4 @@
-"""Jobs, StatefulSets and claims for devices under random changes: their final state must be correct.
+"""Jobs, StatefulSets and ResourceClaims under random changes: their final state must be correct.
 
 Pods succeed, fail and are deleted. Meanwhile other clients scale, suspend and edit the owner, so that writes of the controller
 conflict.

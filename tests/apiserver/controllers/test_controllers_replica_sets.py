@@ -127,7 +127,7 @@ async def has_replicas(world, name: str, wanted: int) -> bool:
 
 
 class StuckWebPods(PassingTransport):
-    """Creates 63 pods of the ReplicaSet "web", and answers no request for a further one. asked: the number of all."""
+    """Creates 63 pods of the ReplicaSet "web", and never responds to further creates. `asked` counts all of them."""
 
     asked = 0
 

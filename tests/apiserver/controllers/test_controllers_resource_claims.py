@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.client import Answer, Client, ServerUnreachableError, Transport
+from apiserver.client import Client, ServerUnreachableError, Transport, TransportResponse
 from apiserver.controllers import ControllerManager
 from tests.apiserver.controllers.claims import CLAIMS, DEVICES, add_claim, add_template, allocate
 from tests.apiserver.controllers.conftest import cancel
@@ -185,14 +185,14 @@ async def test_the_claim_for_extended_resources_ends_with_its_pod(world):
     assert await claims(world) == {}
 
 
-class EndingTransport(PassingTransport):
-    """Loses the answer to a write and rejects all later ones, as if the server ended there."""
+class CrashingTransport(PassingTransport):
+    """Drops the response to one write and rejects all later ones, as if the server had crashed there."""
 
     def __init__(self, transport: Transport, writes: int) -> None:
         super().__init__(transport)
         self._left = writes
 
-    async def request(self, method: str, path: str, **request: Any) -> Answer:
+    async def request(self, method: str, path: str, **request: Any) -> TransportResponse:
         if method == "GET":
             return await super().request(method, path, **request)
         self._left -= 1
@@ -203,12 +203,12 @@ class EndingTransport(PassingTransport):
 
 
 @pytest.mark.parametrize("writes", range(1, 7))
-async def test_a_controller_that_ends_at_any_write_leaves_one_claim_for_each_pod(world, writes):
+async def test_a_controller_that_crashes_at_any_write_leaves_one_claim_for_each_pod(world, writes):
     await add_template(world)
     names = ["a", "b", "c"]
     for name in names:
         await world.add_pod(name, ready=False, **FROM_TEMPLATE)
-    client = Client(EndingTransport(world.client.transport, writes), clock=world.clock)
+    client = Client(CrashingTransport(world.client.transport, writes), clock=world.clock)
     first = asyncio.create_task(ControllerManager(client, world.clock, [CONTROLLER]).run())
     await world.turn(300)
     await cancel([first])

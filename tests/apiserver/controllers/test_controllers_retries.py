@@ -1,10 +1,10 @@
-"""What a controller could not do is tried again, also when no later event says that it is possible now."""
+"""Controllers retry failed work, even when no later event signals that it can succeed."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from apiserver.client import Answer
+from apiserver.client import TransportResponse
 from apiserver.errors import conflict
 from tests.apiserver.controllers.conftest import CONTAINERS, owned_by
 from tests.apiserver.transports import PassingTransport
@@ -14,13 +14,13 @@ TEMPLATE = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": CONTA
 
 
 class ConflictsOnce(PassingTransport):
-    """Rejects the first deletion of each object, as if somebody had just changed it."""
+    """Rejects the first deletion of each object, as if another client had just changed it."""
 
     def __init__(self, transport: Any) -> None:
         super().__init__(transport)
         self.rejected: set[str] = set()
 
-    async def request(self, method: str, path: str, **more: Any) -> Answer:
+    async def request(self, method: str, path: str, **more: Any) -> TransportResponse:
         if method == "DELETE" and path not in self.rejected:
             self.rejected.add(path)
             raise conflict("", "objects", path.rpartition("/")[2])
@@ -28,7 +28,7 @@ class ConflictsOnce(PassingTransport):
 
 
 async def test_a_stateful_set_gets_a_pod_whose_name_was_in_use(world):
-    """As after `kubectl replace --force`, while pods of the old set still end."""
+    """As after `kubectl replace --force`, while pods of the old set are still terminating."""
     await world.add_pod("web-0", metadata={"labels": {"app": "other"}})
     await world.run("statefulset-controller")
     spec = {"replicas": 1, "serviceName": "web", "selector": {"matchLabels": {"app": "web"}}, "template": TEMPLATE}
@@ -74,7 +74,7 @@ async def test_repeated_rejections_are_one_event_with_a_count(world):
     assert event["count"] > 1
 
 
-async def test_a_deletion_that_conflicts_is_repeated(world):
+async def test_a_deletion_that_conflicts_is_retried(world):
     """The object may have changed before the deletion, so that no further event follows."""
     world.connect_through(ConflictsOnce)
     await world.run("garbage-collector-controller", "ttl-after-finished-controller")

@@ -1,4 +1,4 @@
-"""StatefulSets: the order, names, volume claims and revisions of their pods."""
+"""StatefulSets: the order, names, PVCs and revisions of their pods."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def claim(name: str) -> dict:
 
 
 async def roll_out(world, **status) -> None:
-    """Makes pods ready and ends their deletions until the StatefulSet has this status."""
+    """Makes pods ready and completes their deletions until the StatefulSet has this status."""
     for _ in range(60):
         await world.settle()
         if await has(world, **status):

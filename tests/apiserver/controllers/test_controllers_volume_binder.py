@@ -1,4 +1,4 @@
-"""Binding claims to persistent volumes, and the events and phases that report it."""
+"""Binding PVCs to PersistentVolumes, and the events and phases that report it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A change of exactly what a controller reads makes it reconcile, even if nothing else changes with it."""
+"""Event filters: a change of any single field that a controller reads triggers a reconcile."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def test_restarts_of_a_container_fail_a_job(world):
         assert {c["reason"] for c in conditions} == ({"BackoffLimitExceeded"} if restarts == 2 else set())
 
 
-async def test_an_adopted_pod_changes_what_a_budget_expects(world):
+async def test_an_adopted_pod_changes_what_a_pdb_expects(world):
     await world.run("disruption-controller")
     spec = {
         "replicas": 3,

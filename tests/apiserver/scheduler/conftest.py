@@ -1,4 +1,4 @@
-"""A scheduler with the real API server and a clock that the test moves, and functions that build nodes and pods."""
+"""Fixtures for scheduler tests: the real API server, a virtual clock, and builders of nodes and pods."""
 
 from __future__ import annotations
 

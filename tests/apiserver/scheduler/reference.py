@@ -1,4 +1,4 @@
-"""A simple, slow scheduler, with which tests compare the decisions of the real one.
+"""A slow reference model of the scheduler, for differential tests.
 
 It has no caches: for each pod it applies all rules of kube-scheduler's default profile to all nodes. `decide` returns all nodes
 with the best score, since kube-scheduler picks one of them at random.

@@ -1,4 +1,4 @@
-"""Single scheduling decisions, faulty plugins, profiles and configuration files."""
+"""The scheduling cycle, faulty plugins, profiles and configuration files."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from apiserver.scheduler import (
 from apiserver.scheduler.cache import MIN_CHANGES, Cache
 from apiserver.scheduler.candidates import Bucket
 from apiserver.scheduler.config import build_profiles
-from apiserver.scheduler.cycle import Decider, Decision
+from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import Profile, load_plugin
+from apiserver.scheduler.profile import SchedulingProfile, load_plugin
 from tests.call_counter import CountedCalls
 
 
@@ -37,13 +37,13 @@ def make_pod(cpu: str = "100m") -> PodInfo:
     return PodInfo({"metadata": {"namespace": "d", "name": "p", "uid": "u"}, "spec": spec})
 
 
-def default_profile() -> Profile:
-    return Profile(default_plugins(None))
+def default_profile() -> SchedulingProfile:
+    return SchedulingProfile(default_plugins(None))
 
 
-def schedule(profile: Profile, pod: PodInfo, cache: Cache, choice: int = 0) -> Decision:
+def schedule(profile: SchedulingProfile, pod: PodInfo, cache: Cache, choice: int = 0) -> ScheduleResult:
     """choice: takes the place of the random number that selects one of several equally good nodes."""
-    return Decider(profile, cache, lambda count: choice % count).decide(pod)
+    return SchedulingCycle(profile, cache, lambda count: choice % count).decide(pod)
 
 
 def test_the_message_counts_nodes_by_reason_like_kube_scheduler():
@@ -68,8 +68,8 @@ def test_ties_are_broken_at_random():
     assert chosen == {"a", "b", "c"}
 
 
-def with_plugin(plugin: object) -> Profile:
-    return Profile([*default_plugins(None), WeightedPlugin(plugin)])
+def with_plugin(plugin: object) -> SchedulingProfile:
+    return SchedulingProfile([*default_plugins(None), WeightedPlugin(plugin)])
 
 
 class Raising:
@@ -147,7 +147,7 @@ def test_a_plugin_names_the_events_after_which_to_retry():
 def test_errors_explain_why_a_plugin_cannot_be_loaded(spec: str, message: str):
     with pytest.raises(PluginError, match=message):
         plugin = load_plugin(spec)
-        Profile([*default_plugins(None), plugin])
+        SchedulingProfile([*default_plugins(None), plugin])
 
 
 def test_a_configuration_sets_weights_and_disables_plugins():
@@ -190,7 +190,7 @@ def test_errors_name_the_invalid_field_of_a_configuration(document: object, mess
 
 
 def test_built_in_plugins_accept_the_arguments_of_kube_scheduler():
-    def build(**args: object) -> Profile:
+    def build(**args: object) -> SchedulingProfile:
         given = {
             "kind": "KubeSchedulerConfiguration",
             "profiles": [{"pluginConfig": [{"name": "NodeResourcesFit", "args": args}]}],
@@ -212,7 +212,7 @@ def test_built_in_plugins_accept_the_arguments_of_kube_scheduler():
 
 
 def test_a_plugin_can_be_disabled_for_one_extension_point():
-    def build(point: str, **lists: object) -> Profile:
+    def build(point: str, **lists: object) -> SchedulingProfile:
         given = {"kind": "KubeSchedulerConfiguration", "profiles": [{"plugins": {point: lists}}], "parallelism": 16}
         return build_profiles(parse_config(given), None)["default-scheduler"]
 
@@ -235,7 +235,7 @@ def test_nodes_are_compared_with_very_many_rules_in_steps_while_the_cluster_chan
     terms.append({"matchExpressions": [{"key": "k", "operator": "DoesNotExist"}]})
     needed = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
     pod = PodInfo({"metadata": {"name": "q", "uid": "q"}, "spec": {**make_pod().spec, "affinity": needed}})
-    decider = Decider(default_profile(), cache, lambda count: 0)
+    decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
     assert list(decider.prepare(make_pod())) == [], "an ordinary pod needs no steps"
     steps = decider.prepare(pod)
     for _ in range(15):
@@ -263,7 +263,7 @@ def test_pods_of_two_deployments_with_equal_templates_share_the_results_of_plugi
             return SUCCESS
 
     cache = make_cache("a", "b", "c")
-    decider = Decider(with_plugin(Recording()), cache, lambda count: 0)
+    decider = SchedulingCycle(with_plugin(Recording()), cache, lambda count: 0)
     for number, owner in enumerate(["one", "two", "one", "two"]):
         pod = make_pod().pod
         reference = {"kind": "ReplicaSet", "uid": owner, "controller": True}
@@ -275,7 +275,7 @@ def test_pods_of_two_deployments_with_equal_templates_share_the_results_of_plugi
 
 def test_the_first_pod_of_a_deployment_does_not_look_at_every_node():
     cache = make_cache(*[f"n{number}" for number in range(200)])
-    decider = Decider(default_profile(), cache, lambda count: 0)
+    decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
     calls = []
     for owner in ("one", "two"):
         reference = {"kind": "ReplicaSet", "uid": owner, "controller": True}
@@ -289,7 +289,7 @@ def test_the_first_pod_of_a_deployment_does_not_look_at_every_node():
 
 def test_what_is_known_about_the_nodes_for_a_deployment_is_dropped_when_it_is_outdated():
     cache = make_cache(*"abcdefghij")
-    decider = Decider(default_profile(), cache, lambda count: 0)
+    decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
     for number in range(100):
         reference = {"kind": "ReplicaSet", "uid": f"owner-{number}", "controller": True}
         metadata = {"namespace": "d", "name": f"p{number}", "uid": f"{number}", "ownerReferences": [reference]}

@@ -1,4 +1,4 @@
-"""Pods with claims come and go while requests of the scheduler fail: no device is ever allocated twice, and none is forgotten."""
+"""DRA under fault injection: while the scheduler's requests fail, no device is allocated twice or leaked."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The scheduler gives devices to pods: claims, extended resources, and what happens if a device or the API server fails."""
+"""Scheduling with DRA: ResourceClaims, extended resources, and failures of a device or the API server."""
 
 from __future__ import annotations
 
@@ -302,8 +302,10 @@ async def test_a_claim_for_extended_resources_is_replaced_if_the_binding_fails(a
 
 async def test_nodes_with_a_device_plugin_need_no_claim_for_an_extended_resource(api, client, run, eventually):
     await add_class(client, extendedResourceName="example.com/gpu")
-    room = {"cpu": "1", "memory": "1Gi", "pods": "10", "example.com/gpu": "1"}
-    await client.create("nodes", {"metadata": {"name": "a"}, "status": {"allocatable": room, "capacity": room}})
+    resources = {"cpu": "1", "memory": "1Gi", "pods": "10", "example.com/gpu": "1"}
+    await client.create(
+        "nodes", {"metadata": {"name": "a"}, "status": {"allocatable": resources, "capacity": resources}}
+    )
     await client.patch("nodes", "a", {"spec": {"taints": None}})
     run()
     for name in ("p", "q"):

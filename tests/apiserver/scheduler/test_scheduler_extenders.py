@@ -1,4 +1,4 @@
-"""Scheduler extenders: web servers that take part in decisions, with the protocol of kube-scheduler."""
+"""Scheduler extenders: HTTP webhooks that speak kube-scheduler's extender protocol."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ async def test_an_extender_with_managed_resources_sees_only_their_pods(api, clie
     gpu_pod = pod("gpu")
     gpu_pod["spec"]["containers"][0]["resources"] = {"requests": {GPU: "1"}, "limits": {GPU: "1"}}
     await client.create("pods", gpu_pod)
-    why = f'running "extender {extender.url}" filter plugin: filter answered with status 500'
+    why = f'running "extender {extender.url}" filter plugin: filter responded with status 500'
     await eventually(lambda: unscheduled_because(api, "gpu") == why)
     await client.create("pods", pod("other"))
     await eventually(lambda: node_of(api, "other") == "a")

@@ -261,7 +261,7 @@ async def test_a_pod_recreated_during_its_binding_is_scheduled(api, client, run,
 async def test_pods_of_another_scheduler_and_gated_pods_are_ignored(api, client, run, eventually, settle):
     await add_node(client, "a")
     run()
-    await client.create("pods", pod("other", schedulerName="somebody-else"))
+    await client.create("pods", pod("other", schedulerName="another-scheduler"))
     await client.create("pods", pod("gated", schedulingGates=[{"name": "example.com/later"}]))
     await client.create("pods", pod("mine"))
     await eventually(lambda: node_of(api, "mine") == "a")
@@ -284,7 +284,7 @@ async def test_a_pod_with_a_higher_priority_replaces_another(api, client, run, e
     await client.create("pods", pod("later", cpu="800m"))
     await client.delete("pods", "low", "default", grace_period_s=0)  # as a kubelet does when the pod has stopped
     await eventually(lambda: node_of(api, "high") == "a", step_s=0.1)
-    assert node_of(api, "later") == "", "the room was not kept for the pod that had preempted another"
+    assert node_of(api, "later") == "", "the freed resources were not reserved for the preemptor"
     assert scheduler.cache.nominated == {}
 
 
@@ -329,7 +329,7 @@ async def test_a_pod_is_placed_by_the_profile_that_it_names(api, client, run, ev
     await eventually(lambda: (node_of(api, "packed"), node_of(api, "spread")) == ("a", "b"))
 
 
-async def test_a_preemption_that_fails_is_tried_again(api, client, run, eventually, clock):
+async def test_a_preemption_that_fails_is_retried(api, client, run, eventually, clock):
     """No event follows a victim that was not deleted: without a retry, the pod would wait for five minutes."""
     await add_node(client, "a")
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})

@@ -1,4 +1,4 @@
-"""The messages for pods that fit nowhere: the texts of kube-scheduler, for each rule of the default profile."""
+"""The messages for unschedulable pods equal kube-scheduler's, for each filter of the default profile."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import pytest
 
 from apiserver.scheduler import PodInfo
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import Decider
+from apiserver.scheduler.cycle import SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -79,7 +79,9 @@ def test_messages_equal_those_of_kube_scheduler(incoming: dict[str, Any], nodes:
         metadata = {"name": name, "labels": {HOSTNAME: name}}
         cache.set_node({"metadata": metadata, "spec": nodes, "status": {"allocatable": allocatable}})
         cache.set_pod(pod(f"on-{name}", name, port=80))
-    decision = Decider(Profile(default_plugins(None)), cache, lambda count: 0).decide(pod("p", **incoming))
+    decision = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0).decide(
+        pod("p", **incoming)
+    )
     assert decision.reason == f"0/2 nodes are available: {message}"
 
 
@@ -87,7 +89,9 @@ def test_the_node_affinity_of_a_profile_has_its_own_message():
     terms = {"nodeSelectorTerms": [{"matchExpressions": [{"key": ZONE, "operator": "Exists"}]}]}
     cache, arguments = Cache(), {"NodeAffinity": {"added_affinity": {REQUIRED: terms}}}
     cache.set_node({"metadata": {"name": "a"}, "status": {"allocatable": {"pods": "9"}}})
-    decision = Decider(Profile(default_plugins(None, arguments)), cache, lambda count: 0).decide(pod("p"))
+    decision = SchedulingCycle(SchedulingProfile(default_plugins(None, arguments)), cache, lambda count: 0).decide(
+        pod("p")
+    )
     assert decision.reason.startswith(
         "0/1 nodes are available: 1 node(s) didn't match scheduler-enforced node affinity. "
     )

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from apiserver.scheduler import SKIP, NodeInfo, PodInfo, WeightedPlugin
-from apiserver.scheduler.given_claims import show_objects
 from apiserver.scheduler.plugins import (
     DefaultBinder,
     ImageLocality,
@@ -25,7 +24,8 @@ from apiserver.scheduler.plugins import (
     SchedulingGates,
     TaintToleration,
 )
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler.simulated_claims import fill_informers
 from tests.call_counter import CountedCalls
 
 
@@ -439,8 +439,10 @@ def test_pods_of_one_service_are_spread_by_default():
         "metadata": {"name": "web", "namespace": "default"},
         "spec": {"selector": {"app": "web"}},
     }
-    show_objects(
-        Profile([WeightedPlugin(plugin), WeightedPlugin(PrioritySort()), WeightedPlugin(DefaultBinder(None))]),
+    fill_informers(
+        SchedulingProfile(
+            [WeightedPlugin(plugin), WeightedPlugin(PrioritySort()), WeightedPlugin(DefaultBinder(None))]
+        ),
         [service],
     )
     full, empty = make_node("full"), make_node("empty")

@@ -8,10 +8,10 @@ import pytest
 
 from apiserver.scheduler import PodInfo
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import Decider, Decision
-from apiserver.scheduler.given_claims import show_objects
+from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler.simulated_claims import fill_informers
 
 
 def pod(name: str, cpu: str = "1", priority: int = 0, start: str = "", **spec: Any) -> PodInfo:
@@ -34,19 +34,19 @@ def budget(app: str, allowed: int) -> dict[str, Any]:
     }
 
 
-def decide(incoming: PodInfo, *budgets: dict[str, Any], **nodes: list[PodInfo]) -> Decision:
+def decide(incoming: PodInfo, *budgets: dict[str, Any], **nodes: list[PodInfo]) -> ScheduleResult:
     """Decides for a cluster of nodes with 2 CPUs each. nodes: the pods on each node."""
     cache = Cache()
     for name, pods in nodes.items():
         cache.set_node({"metadata": {"name": name}, "status": {"allocatable": {"cpu": "2", "pods": "10"}}})
         for each in pods:
             cache.set_pod(each.on_node(name))
-    profile = Profile(default_plugins(None))
-    show_objects(profile, budgets)
-    return Decider(profile, cache, lambda count: 0).decide(incoming)
+    profile = SchedulingProfile(default_plugins(None))
+    fill_informers(profile, budgets)
+    return SchedulingCycle(profile, cache, lambda count: 0).decide(incoming)
 
 
-def victims(decision: Decision) -> tuple[str | None, list[str]]:
+def victims(decision: ScheduleResult) -> tuple[str | None, list[str]]:
     """(node, names of the pods to remove)"""
     return decision.nomination.node_name, [victim.key.name for victim in decision.nomination.victims]
 
@@ -102,11 +102,11 @@ def test_the_message_says_why_preemption_does_not_help(incoming: PodInfo, messag
     assert decide(incoming, n=[pod("a", "2")]).reason.endswith(message)
 
 
-def test_room_for_a_nominated_pod_is_kept_from_less_important_pods():
+def test_resources_of_a_nominated_pod_are_reserved_against_lower_priorities():
     cache = Cache()
     for name in ("a", "b"):
         cache.set_node({"metadata": {"name": name}, "status": {"allocatable": {"cpu": "1", "pods": "10"}}})
-    decider = Decider(Profile(default_plugins(None)), cache, lambda count: 0)
+    decider = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0)
     cache.nominate(HIGH, "b")
     assert decider.decide(HIGH).node_name == "b"
     assert decider.decide(pod("low")).node_name == "a"
@@ -116,12 +116,12 @@ def test_room_for_a_nominated_pod_is_kept_from_less_important_pods():
     assert decider.decide(pod("higher", priority=101)).node_name == "b"
 
 
-def test_pods_do_not_count_on_room_made_for_others():
+def test_pods_do_not_count_on_resources_freed_for_others():
     cache = Cache()
     cache.set_node({"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": "2", "pods": "10"}}})
     for name in ("a", "b"):
         cache.assume(pod(name), "n")
-    decider = Decider(Profile(default_plugins(None)), cache, lambda count: 0)
+    decider = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0)
     found = []
     for name in ("x", "y", "z"):
         important = pod(name, priority=100)

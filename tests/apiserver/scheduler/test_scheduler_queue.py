@@ -46,7 +46,7 @@ def test_pods_are_popped_by_priority_and_then_by_age():
     assert pop_all(queue) == ["b", "d", "a", "c"]
 
 
-def test_an_event_that_can_help_readies_a_pod_after_its_back_off():
+def test_an_event_that_can_help_readies_a_pod_after_its_backoff():
     clock = ManualClock()
     queue = make_queue(clock)
     queue.add(make_pod("a"))
@@ -61,15 +61,15 @@ def test_an_event_that_can_help_readies_a_pod_after_its_back_off():
     assert queue.pop() is queued
     queue.park(queued, ("Node/Add",))
     queue.on_event("Node/Add")
-    assert queue.next_due_s() == 2.0, "the back-off did not double"
+    assert queue.next_due_s() == 2.0, "the backoff did not double"
 
 
-def test_the_back_off_doubles_up_to_ten_seconds():
+def test_the_backoff_doubles_up_to_ten_seconds():
     queue = make_queue(ManualClock())
     assert [queue.backoff_s(n) for n in (0, 1, 2, 3, 4, 5, 50)] == [0, 1, 2, 4, 8, 10, 10]
 
 
-def test_an_error_does_not_delay_a_pod_that_has_waited_long_for_room():
+def test_an_error_does_not_delay_a_pod_that_has_long_been_unschedulable():
     clock = ManualClock()
     queue = make_queue(clock)
     queue.add(make_pod("a"))

@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from apiserver.scheduler import PodInfo
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import Decider
+from apiserver.scheduler.cycle import SchedulingCycle
 from apiserver.scheduler.node_to_status import Nomination
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.pod_info import key_of
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE, decide, preempt
 
 Object = dict[str, Any]
@@ -75,9 +75,13 @@ NODE_SPECS = merge(
     optional("unschedulable", True),
     optional("taints", [{"key": "k", "effect": "NoSchedule"}], [{"key": "s", "effect": "PreferNoSchedule"}]),
 )
-ROOM = st.sampled_from([{"cpu": "1", "memory": "2Gi", "pods": "3"}, {"cpu": "4", "memory": "4Gi", "pods": "110"}])
+ALLOCATABLE = st.sampled_from(
+    [{"cpu": "1", "memory": "2Gi", "pods": "3"}, {"cpu": "4", "memory": "4Gi", "pods": "110"}]
+)
 IMAGES = [{"names": ["large:latest"], "sizeBytes": 1200 << 20}, {"names": ["small:latest"], "sizeBytes": 90 << 20}]
-STATUS = merge(ROOM.map(lambda room: {"allocatable": room}), optional("images", IMAGES, IMAGES[:1]))
+STATUS = merge(
+    ALLOCATABLE.map(lambda allocatable: {"allocatable": allocatable}), optional("images", IMAGES, IMAGES[:1])
+)
 POD_SPECS = merge(
     optional("tolerations", [{"operator": "Exists"}], [{"key": "s", "operator": "Exists"}]),
     optional("nodeSelector", {ZONE: "a"}),
@@ -106,7 +110,7 @@ class Comparison:
         self.nodes: dict[str, Object] = {}
         self.pods: list[Object] = []
         self.cache = Cache()
-        self.decider = Decider(Profile(default_plugins(None)), self.cache, self.pick)
+        self.decider = SchedulingCycle(SchedulingProfile(default_plugins(None)), self.cache, self.pick)
         self.best_count = 1
         self.created = 0
 

@@ -9,10 +9,10 @@ import pytest
 from apiserver.client import Object
 from apiserver.scheduler import PodInfo
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.cycle import Decider, Decision
-from apiserver.scheduler.given_claims import show_objects
+from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler.simulated_claims import fill_informers
 
 BOUND = {"pv.kubernetes.io/bind-completed": "yes"}
 ZONE = "topology.kubernetes.io/zone"
@@ -78,7 +78,7 @@ def pod(name: str, *claims: str, priority: int = 0) -> PodInfo:
     )
 
 
-def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> Decision:
+def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> ScheduleResult:
     """Decides for a cluster of two nodes: n in zone a, and m in zone b. existing: a pod on each node."""
     cache = Cache()
     for name, zone in (("n", "a"), ("m", "b")):
@@ -86,9 +86,9 @@ def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> Decision
         cache.set_node({"metadata": {"name": name, "labels": labels}, "status": {"allocatable": {"pods": "10"}}})
     for name, other in existing.items():
         cache.assume(other, name)
-    profile = Profile(default_plugins(None))
-    show_objects(profile, objects)
-    return Decider(profile, cache, lambda count: 0).decide(incoming)
+    profile = SchedulingProfile(default_plugins(None))
+    fill_informers(profile, objects)
+    return SchedulingCycle(profile, cache, lambda count: 0).decide(incoming)
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Cloud controllers, which manage instances, routes and load balancers, and the cloud provider for this machine."""
+"""The cloud controllers (instances, routes and load balancers), and the local cloud provider."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import pytest
 from apiserver.client import Object
 from apiserver.controllers.clouds import (
     UNINITIALIZED,
+    CloudRoute,
     Instance,
     LocalCloud,
-    Route,
     cloud_controllers,
     simulated_cloud,
 )
@@ -31,7 +31,7 @@ class ListCloud:
     def __init__(self) -> None:
         self.instances: dict[str, Instance] = {}
         self.balancers: dict[str, list[str]] = {}
-        self.routes: set[Route] = {Route("gone", "10.0.9.0/24")}
+        self.routes: set[CloudRoute] = {CloudRoute("gone", "10.0.9.0/24")}
         self.trouble = ""
 
     async def find_instance(self, node: Object) -> Instance | None:
@@ -46,13 +46,13 @@ class ListCloud:
     async def delete_load_balancer(self, service: Object) -> None:
         del self.balancers[service["metadata"]["name"]]
 
-    async def list_routes(self) -> list[Route]:
+    async def list_routes(self) -> list[CloudRoute]:
         return sorted(self.routes)
 
-    async def create_route(self, route: Route) -> None:
+    async def create_route(self, route: CloudRoute) -> None:
         self.routes.add(route)
 
-    async def delete_route(self, route: Route) -> None:
+    async def delete_route(self, route: CloudRoute) -> None:
         self.routes.remove(route)
 
 
@@ -103,7 +103,7 @@ async def test_a_node_follows_the_state_of_its_instance(world, cloud):
 async def test_each_node_has_a_route_and_others_are_deleted(world, cloud):
     await world.client.create("nodes", node("a"))
     await world.settle()
-    assert cloud.routes == {Route("a", "10.0.1.0/24")}
+    assert cloud.routes == {CloudRoute("a", "10.0.1.0/24")}
     conditions = (await world.one("nodes", "a", None))["status"]["conditions"]
     assert [each["reason"] for each in conditions if each["type"] == "NetworkUnavailable"] == ["RouteCreated"]
 
@@ -141,7 +141,7 @@ def web(uid: str, port: int, node_port: int) -> Object:
     }
 
 
-async def test_load_balancers_of_this_machine_forward_to_services():
+async def test_local_load_balancers_forward_to_services():
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"hello " + await reader.readline())
         writer.close()
@@ -153,7 +153,7 @@ async def test_load_balancers_of_this_machine_forward_to_services():
     async def connect(*target: object) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         targets.append(target)
         if len(targets) == 1:
-            raise ConnectionRefusedError("the program does not listen yet")
+            raise ConnectionRefusedError("the process does not listen yet")
         return await asyncio.open_connection(*server.sockets[0].getsockname())
 
     async def ask(host: str, port: int) -> bytes:
@@ -204,7 +204,7 @@ async def test_load_balancers_forward_datagrams():
     cloud.close()
 
 
-async def test_only_nodes_that_have_ended_for_good_lose_their_instance():
+async def test_only_permanently_stopped_nodes_lose_their_instance():
     """A new node must not be deleted before it has started."""
 
     async def connect(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -212,7 +212,7 @@ async def test_only_nodes_that_have_ended_for_good_lose_their_instance():
 
     cloud = LocalCloud({"lost"}, connect)
     created = {"metadata": {"name": "new"}, "spec": {"providerID": "local://new"}}
-    assert await cloud.find_instance(created) == Instance("local://new", type="program", zone="local", region="local")
+    assert await cloud.find_instance(created) == Instance("local://new", type="process", zone="local", region="local")
     assert await cloud.find_instance({"metadata": {"name": "lost"}, "spec": {}}) is None
 
 

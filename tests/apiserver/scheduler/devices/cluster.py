@@ -5,7 +5,14 @@ from __future__ import annotations
 from itertools import count
 from typing import Any, NamedTuple
 
-from apiserver.scheduler.devices import DeviceChoice, DeviceInventory, DeviceNeeds, DevicesInUse, Rejection, allocate
+from apiserver.scheduler.devices import (
+    DeviceChoice,
+    DeviceInventory,
+    DeviceNeeds,
+    DeviceRejection,
+    DevicesInUse,
+    allocate,
+)
 
 Object = dict[str, Any]
 DRIVER = "gpu.example.com"
@@ -74,13 +81,13 @@ class Cluster:
         for each in slices:
             self.inventory.set_slice(each)
 
-    def find(self, *claims: Object, node: str = "a", **labels: str) -> DeviceChoice | Rejection:
+    def find(self, *claims: Object, node: str = "a", **labels: str) -> DeviceChoice | DeviceRejection:
         return allocate(DeviceNeeds(claims, self.inventory), Node(node, labels), self.inventory, self.in_use)
 
     def allocate(self, *claims: Object, node: str = "a", **labels: str) -> list[Object] | str:
         """Allocates the claims. Returns their allocations, or the reason why they do not fit."""
         found = self.find(*claims, node=node, **labels)
-        if isinstance(found, Rejection):
+        if isinstance(found, DeviceRejection):
             return found.reason
         allocations = found.allocations(lambda: f"share-{next(_numbers)}")
         for each, allocation in zip(claims, allocations, strict=True):

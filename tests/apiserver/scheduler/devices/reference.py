@@ -1,4 +1,4 @@
-"""A simple, slow allocator of devices, with which tests compare the decisions of the real one.
+"""A slow reference model of the DRA allocator, for differential tests.
 
 It has no caches and no indexes: it reads the rules of kube-scheduler from the objects again for each device that it tries.
 """
@@ -192,7 +192,7 @@ def is_tolerated(cluster: Cluster, request: Object, device: Device) -> bool:
 
 
 def is_taken(cluster: Cluster, choice: Choice, others: list[Choice]) -> bool:
-    """Whether somebody else has the whole device."""
+    """Whether another claim has the whole device."""
     if choice.request.get("adminAccess"):
         mine = [other for other in others if other.claim == choice.claim and other.device.id == choice.device.id]
         return bool(mine) and not choice.device.body.get("allowMultipleAllocations")
@@ -225,7 +225,7 @@ def has_counters(cluster: Cluster, choices: list[Choice]) -> bool:
     return min(free.values()) >= 0
 
 
-def has_room(cluster: Cluster, choices: list[Choice]) -> bool:
+def has_capacity(cluster: Cluster, choices: list[Choice]) -> bool:
     """Whether the capacity of the last device is enough for all that share it."""
     device = choices[-1].device
     for name, capacity in device.body.get("capacity", {}).items():
@@ -297,7 +297,7 @@ class Search(NamedTuple):
             if (
                 self.is_possible(choices)
                 and keeps_constraints(self.claims, choices)
-                and has_room(self.cluster, choices)
+                and has_capacity(self.cluster, choices)
             ):
                 found = self.take(claim, request, number - 1, devices[index:], later, choices)
                 if found is not None:
@@ -314,7 +314,7 @@ class Search(NamedTuple):
             chosen = [*chosen, choice]
             if not keeps_constraints(self.claims, chosen):
                 raise WrongError
-            if not has_room(self.cluster, chosen):
+            if not has_capacity(self.cluster, chosen):
                 return None
         return self.serve(later, chosen) if wanted else None
 

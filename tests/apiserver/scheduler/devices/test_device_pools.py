@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler.devices import AllocationError
+from apiserver.scheduler.devices import DeviceAllocationError
 from tests.apiserver.scheduler.devices.cluster import Cluster, Object, claim, device, pool, request
 
 REJECTED = "cannot allocate all claims"
@@ -73,7 +73,7 @@ def test_nothing_is_allocated_from_a_pool_whose_slices_are_missing():
     cluster = Cluster(slice_of(1, "a", resourceSliceCount=2))
     assert cluster.names(claim(request())) == REJECTED
     text = "^claim default/c, request r: asks for all devices, but resource pool gpu.example.com/a is currently being updated$"
-    with pytest.raises(AllocationError, match=text):
+    with pytest.raises(DeviceAllocationError, match=text):
         cluster.find(claim(request("r", 0)))
     cluster.inventory.set_slice(slice_of(2, "b", resourceSliceCount=2, node="b"))
     assert cluster.names(claim(request("r", 0))) == ["a"]

@@ -9,11 +9,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from apiserver.scheduler.devices import (
-    AllocationError,
+    DeviceAllocationError,
     DeviceInventory,
     DeviceNeeds,
+    DeviceRejection,
     DevicesInUse,
-    Rejection,
     allocate,
 )
 from tests.apiserver.scheduler.devices import reference
@@ -208,10 +208,10 @@ class Comparison:
             expected = "error"
         try:
             found = allocate(DeviceNeeds(claims, self.inventory), Node(node, labels), self.inventory, self.in_use)
-        except AllocationError as error:
+        except DeviceAllocationError as error:
             assert expected == "error" or "timed out" in str(error)  # the reference has no limit
             return None
-        if isinstance(found, Rejection):
+        if isinstance(found, DeviceRejection):
             assert expected == found.reason
             return None
         allocations = found.allocations(self.new_uid)

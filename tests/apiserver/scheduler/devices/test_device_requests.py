@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.scheduler.devices import AllocationError, MissingClassError
+from apiserver.scheduler.devices import DeviceAllocationError, MissingClassError
 from tests.apiserver.scheduler.devices.cluster import (
     Cluster,
     Object,
@@ -52,7 +52,7 @@ def test_a_selector_fails_only_on_devices_that_are_tried():
     cluster = Cluster(pool(device("a", {"model": "small"}), "b"))
     wanted = request("r", 1, model("small"))
     assert cluster.names(claim(wanted)) == ["a"]
-    with pytest.raises(AllocationError) as caught:
+    with pytest.raises(DeviceAllocationError) as caught:
         cluster.names(claim(wanted))
     assert str(caught.value) == (
         "claim default/c: selector #0 on device gpu.example.com/a/b: CEL runtime error: no such key: model. "
@@ -77,7 +77,7 @@ def test_a_missing_class_is_named():
     ],
 )
 def test_what_a_newer_server_accepts_is_an_error(wanted: Object, text: str):
-    with pytest.raises(AllocationError, match=f"^{text}"):
+    with pytest.raises(DeviceAllocationError, match=f"^{text}"):
         Cluster(pool("a")).find(wanted)
 
 
@@ -159,7 +159,7 @@ def test_a_constraint_can_apply_to_one_alternative():
 def test_a_constraint_that_excludes_some_of_all_devices_is_an_error():
     devices = [device("a", {"numa": 0}), device("b", {"numa": 1})]
     with pytest.raises(
-        AllocationError, match="^claim default/c, request r: cannot add device gpu.example.com/a/b because"
+        DeviceAllocationError, match="^claim default/c, request r: cannot add device gpu.example.com/a/b because"
     ):
         Cluster(pool(*devices)).find(claim(request("r", 0), constraints=[{"matchAttribute": NUMA}]))
 
@@ -180,7 +180,7 @@ def test_admin_access_does_not_need_or_use_free_devices():
 def test_a_claim_gets_at_most_32_devices():
     slices = pool(*(f"d{number}" for number in range(40)))
     text = "claim default/c, request s: adding 1 devices exceeds the claim limit of 32, with 32 already accounted for"
-    with pytest.raises(AllocationError, match=f"^{text}$"):
+    with pytest.raises(DeviceAllocationError, match=f"^{text}$"):
         Cluster(slices).find(claim(request("r", 32), request("s", 1)))
     many = first_of("r", request("all", 0), request("32", 32), request("31", 31))
     assert len(Cluster(slices).names(claim(many, request("s")))) == 32
@@ -190,7 +190,7 @@ def test_a_search_without_end_is_given_up():
     """Each of 4 groups has 32 devices in 11 racks, and each claim needs devices in 12 racks."""
     devices = [device(f"d{n}", {"numa": n % 4, "rack": n % 4 * 11 + n // 4 % 11}) for n in range(128)]
     rules = [{"matchAttribute": NUMA}, {"distinctAttribute": "gpu.example.com/rack"}]
-    with pytest.raises(AllocationError, match="^node a: timed out trying to allocate devices"):
+    with pytest.raises(DeviceAllocationError, match="^node a: timed out trying to allocate devices"):
         Cluster(pool(*devices)).find(claim(request("r", 12), constraints=rules))
 
 

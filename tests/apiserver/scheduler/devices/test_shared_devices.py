@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler.devices import AllocationError
+from apiserver.scheduler.devices import DeviceAllocationError
 from tests.apiserver.scheduler.devices.cluster import Cluster, Object, claim, device, pool, request
 
 REJECTED = "cannot allocate all claims"
@@ -140,5 +140,5 @@ def test_the_policy_of_a_capacity_rounds_requests_up(policy: Object, asked: str 
 def test_an_amount_that_the_policy_cannot_represent_is_an_error():
     cluster = Cluster(shared("80Gi", default="1", validRange=FRACTIONS))
     text = "^claim default/c, request r: checking capacity for device gpu.example.com/a/gpu: .* not a representable milli value$"
-    with pytest.raises(AllocationError, match=text):
+    with pytest.raises(DeviceAllocationError, match=text):
         cluster.find(wants("250500u"))

@@ -1,4 +1,4 @@
-"""Objects for the plugins of a simulation, which has neither a server nor controllers. Also makes its ResourceClaims."""
+"""Offline informers and ResourceClaims for the scheduler simulation, which has no API server or controllers."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from itertools import count, islice
 from typing import Any, cast
 
-import apiserver.objects.kinds as kinds  # as a whole, because a running scheduler does not need the kinds
+import apiserver.objects.kinds as kinds  # lazy package: a running scheduler does not need the kinds
 from apiserver.client import Client, InformerFactory
 from apiserver.objects.placement import claim_names, pod_claims, reservation
 from apiserver.scheduler.device_claims import CLAIMS, allocation_of
@@ -15,19 +15,19 @@ from apiserver.scheduler.framework import CycleState
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.profile import Profile
+from apiserver.scheduler.profile import SchedulingProfile
 
 Object = dict[str, Any]
 
 MAX_EXPLAINED = 100
-"""The number of nodes whose devices are looked at in detail for a pod that fits nowhere."""
+"""The maximum number of nodes whose devices are explained for an unschedulable pod."""
 MAX_LINES = 3
 
 
-def show_objects(profile: Profile, objects: Iterable[dict[str, Any]]) -> InformerFactory:
-    """Calls the `use` methods of the profile. objects: with apiVersion and kind; those that no plugin uses are ignored.
+def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]) -> InformerFactory:
+    """Calls the profile's `use` methods, and fills the informers with objects, which need apiVersion and kind.
 
-    Returns the informers; `informer(resource).apply("MODIFIED", object)` changes an object later.
+    Objects that no plugin uses are ignored. `informer(resource).apply("MODIFIED", object)` changes an object later.
     """
     informers = InformerFactory(cast(Client, None))  # never run, so they need no server
     for _, use in profile.points["use"]:
@@ -44,9 +44,9 @@ def show_objects(profile: Profile, objects: Iterable[dict[str, Any]]) -> Informe
 
 
 def make_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[list[Object], list[Object]]:
-    """Makes the claims that pods get from templates, unless they have them. Returns the pods, and the new claims.
+    """Generates missing ResourceClaims from their templates. Returns the pods and the new claims.
 
-    others: the further objects of the simulation. If there are no ResourceSlices among them, the pods need no devices.
+    If `others` has no ResourceSlices, the pods' claims are dropped.
     """
     templates = {_key(each): each for each in others if each.get("kind") == "ResourceClaimTemplate"}
     has_devices = any(each.get("kind") == "ResourceSlice" for each in others)
@@ -84,8 +84,8 @@ def _claim_for(pod: Object, name: str, template: Object) -> Object:
     return {**kind, "metadata": {**named, "ownerReferences": [owner]}, "spec": template["spec"]["spec"]}
 
 
-class GivenClaims:
-    """Changes the claims as a scheduler and the controllers would."""
+class SimulatedClaims:
+    """Updates ResourceClaims in the informer, as the scheduler and the controllers would."""
 
     def __init__(self, informers: InformerFactory) -> None:
         self._claims = informers.informer(CLAIMS)
@@ -107,7 +107,7 @@ class GivenClaims:
         return [f"{result['pool']}/{result['device']}" for result in results]
 
     def free(self, pod: PodInfo) -> None:
-        """The claims of a pod that is placed again have no devices."""
+        """Deallocates the claims of a pod that is rescheduled."""
         for name in claim_names(pod.pod):
             claim = self._claims.get(name, pod.key.namespace)
             if claim is not None:
@@ -119,7 +119,7 @@ class GivenClaims:
 
 
 def explain_devices(state: CycleState, nodes: Iterable[NodeInfo]) -> list[str]:
-    """What the requests of a pod find on the nodes; the most frequent answers first."""
+    """Explains what the pod's requests find on the nodes, the most frequent results first."""
     search: DeviceSearch | None = state.get(DynamicResources.name)
     found: dict[str, list[str]] = {}
     for node in islice(nodes, MAX_EXPLAINED) if search is not None else ():

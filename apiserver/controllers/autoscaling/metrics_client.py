@@ -1,10 +1,10 @@
-"""Reads metrics from the metrics APIs. All values are in thousandths.
+"""The HPA's client for the resource, custom and external metrics APIs. All values are in milli-units.
 
     metrics.k8s.io             CPU and memory that pods use
     custom.metrics.k8s.io      other metrics of pods and other objects, from an aggregated API server
     external.metrics.k8s.io    metrics from outside the cluster, from an aggregated API server
 
-Source of the paths and texts: Kubernetes pkg/controller/podautoscaler/metrics, k8s.io/metrics.
+Source of the paths and messages: Kubernetes pkg/controller/podautoscaler/metrics, k8s.io/metrics.
 """
 
 from __future__ import annotations
@@ -24,14 +24,16 @@ _WINDOW_S = 60.0
 """The window of metrics that do not name one."""
 
 
-class Measurements:
+class MetricsClient:
     """Every method raises MetricError if the metric cannot be read."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
 
     async def of_resource(self, namespace: str, selector: str, resource: str, container: str = "") -> dict[str, Sample]:
-        """The pods' usage of "cpu" or "memory", by pod name, without pods that have no value. container: only this one."""
+        """Returns the "cpu" or "memory" usage by pod name, optionally of one container. Pods without a value are
+        omitted.
+        """
         try:
             path = f"{RESOURCES}/namespaces/{quote(namespace)}/pods"
             samples = {}
@@ -63,7 +65,7 @@ class Measurements:
     async def of_object(
         self, namespace: str, resource: ResourceName, reference: Object, metric: str, metric_selector: str
     ) -> int:
-        """A custom metric of one object. reference: its kind and name."""
+        """Returns a custom metric of the object with the kind and name in `reference`."""
         name = quote(reference["name"])
         if resource.plural == "namespaces":
             path = f"namespaces/{name}/metrics"
@@ -94,7 +96,7 @@ class Measurements:
         return await self._items("custom", self._client.raw(f"{CUSTOM}/{version}/{path}/{quote(metric)}", query=query))
 
     async def _items(self, api: str, request: Awaitable[Object]) -> list[Object]:
-        """The items of the response. api: its name in error texts."""
+        """Returns the items of the response. `api` names the API in error messages."""
         try:
             found = (await request).get("items") or []
         except (StatusError, ServerUnreachableError) as error:

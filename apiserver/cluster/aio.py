@@ -32,7 +32,7 @@ from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import Scheduler, SchedulerConfig, check_config
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER, User
-from apiserver.server.fault_injection import FaultInjector
+from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.http import Request, Response, Serve
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
@@ -196,7 +196,7 @@ class AsyncLocalCluster:
         self._real_nodes: RealNodes | None = None
         self._kubelet_socket = KubeletSocket()
         self._control: LocalControl | None = None
-        self._fault_injector: FaultInjector | None = None
+        self._fault_injector: ApiFaultInjector | None = None
         self._manager: ControllerManager | None = None
         self._commands: ObjectCommands | None = None
         self._dashboard: DashboardServer | None = None
@@ -487,13 +487,15 @@ class AsyncLocalCluster:
         return self._commands
 
     @property
-    def fault_injector(self) -> FaultInjector:
+    def fault_injector(self) -> ApiFaultInjector:
         """The request log (`requests`) and the fault injector (`faults`) of the API server.
 
         With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
         """
         if self._fault_injector is None:
-            self._fault_injector = FaultInjector(self._api_server, self._clock, self._seed or 0, self._begin_collecting)
+            self._fault_injector = ApiFaultInjector(
+                self._api_server, self._clock, self._seed or 0, self._begin_collecting
+            )
         return self._fault_injector
 
     @property

@@ -1,4 +1,6 @@
-"""The dashboard's HTTP server, on localhost. See docs/decisions/0034-the-page-has-its-own-server.md."""
+"""The dashboard's HTTP server, on localhost.
+
+See docs/decisions/0034-dashboard-server.md."""
 
 from __future__ import annotations
 

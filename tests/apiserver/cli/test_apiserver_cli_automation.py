@@ -194,7 +194,7 @@ async def test_a_cluster_can_run_in_the_background(tmp_path: Path):
             "kubectl shows this, although the phase is Running"
         )
         code, _, err = await run(tmp_path, "up", "--detach")
-        assert code == 1 and "end it with: apiserver down" in err
+        assert code == 1 and "stop it with: apiserver down" in err
     finally:
         assert (await run(tmp_path, "down"))[0] == 0
     code, _, err = await run(tmp_path, "status")

@@ -70,7 +70,7 @@ async def store_paused(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
 
 async def let_the_server_retry() -> None:
     """The server's timers for the store run in real time. They are due before this one, however slow the host is."""
-    await asyncio.sleep(max(object_store.MAX_PAUSE_S, store_watch.RETRY_S))
+    await asyncio.sleep(max(object_store.MAX_BACKOFF_S, store_watch.RETRY_S))
 
 
 OUTAGES: dict[str, Outage] = {

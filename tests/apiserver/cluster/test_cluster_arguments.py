@@ -76,7 +76,10 @@ def test_typed_markers_are_those_of_pytest() -> None:
 
 @pytest.mark.parametrize(
     ("handle", "inner"),
-    [(Fault, FaultRule), (Rule, PodRule), (Pods, PodSelection), (Node, NodeHandle), (Device, DeviceHandle), (Requests, RequestLog)],
+    [
+        (Fault, FaultRule), (Rule, PodRule), (Pods, PodSelection), (Node, NodeHandle), (Device, DeviceHandle),
+        (Requests, RequestLog),
+    ],
 )  # fmt: skip
 def test_a_handle_has_all_methods_for_tests(handle: type, inner: type) -> None:
     methods = {name for name, _ in inspect.getmembers(inner, inspect.isfunction) if name[0] != "_"}

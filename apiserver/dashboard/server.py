@@ -1,6 +1,7 @@
 """The dashboard's HTTP server, on localhost.
 
-See docs/decisions/0034-dashboard-server.md."""
+See docs/decisions/0034-dashboard-server.md.
+"""
 
 from __future__ import annotations
 

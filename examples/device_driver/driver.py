@@ -4,6 +4,8 @@
     python driver.py NODE /var/lib/kubelet /var/run/cdi      of another cluster, as root
 
 The kubelet finds the driver by its socket, and has it prepare the claims of pods. docs/devices.md explains each step.
+
+The protobuf messages come from kvcluster.pb, which is internal. Generate your own from the kubelet's .proto files.
 """
 
 from __future__ import annotations

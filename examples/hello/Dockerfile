@@ -1,4 +1,4 @@
-# A small web server. It needs no base image from the internet: busybox, one program with many commands, comes from this machine.
+# A small web server. It needs no base image from the internet: busybox, one binary with many commands, comes from the host.
 FROM scratch
 COPY busybox serve /bin/
 ENV VERSION=1

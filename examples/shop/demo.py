@@ -5,6 +5,8 @@
 
 The Dockerfile needs a base image from the internet. If it is missing, the containers use the host's binaries.
 The demo stops everything that it starts, and leaves only the shop's image.
+
+It uses internal modules, which may change, to probe the host, build the image, kill a node and await the recovery.
 """
 
 from __future__ import annotations
@@ -21,8 +23,8 @@ from tempfile import TemporaryDirectory
 import aiohttp
 
 from apiserver import AsyncLocalCluster
-from apiserver.client import is_ready
-from apiserver.cluster import load_manifests, wait_for
+from apiserver.client import is_ready, load_manifests
+from apiserver.cluster import wait_for
 from apiserver.nodes.runtimes import missing_packages
 from apiserver.nodes.runtimes.cri import BuildError, ImageArchives, build_image, write_bare_image
 from apiserver.nodes.runtimes.node_network import open_node

@@ -1,4 +1,4 @@
-"""A pure Python etcd: a Raft-replicated key-value store with etcd's gRPC API, as a server or embedded in a program.
+"""A pure Python etcd: a Raft-replicated key-value store with etcd's gRPC API, as a server or embedded in a process.
 
     from kvcluster import AsyncCluster, connect
 
@@ -21,65 +21,117 @@ from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:  # tells type checkers and editors what `__getattr__` returns
     from kvcluster.client import (
+        READ,
+        READWRITE,
+        WRITE,
+        Alarm,
         Client,
+        ClientClosedError,
         Compare,
         DeleteOp,
         DeleteResult,
+        Election,
         Event,
         GetResult,
+        KeepAlive,
         KeyValue,
+        Lease,
         LeaseInfo,
         LeaseLost,
+        Lock,
         MemberInfo,
+        Namespaced,
+        NoLeader,
+        NotLeader,
+        Permission,
         PutIfResult,
         PutOp,
         PutResult,
         RangeOp,
+        RangeOptions,
         RangeResult,
+        RemoteClient,
+        RpcError,
+        Session,
+        SessionExpired,
         Status,
+        Stm,
+        TlsConfig,
         TxnOp,
         TxnResult,
+        UnavailableError,
         WatchBatch,
         Watcher,
         connect,
         keep_alive,
         prefix_end,
+        run_stm,
     )
-    from kvcluster.cluster import AsyncCluster, Cluster, ProcessCluster
+    from kvcluster.cluster import AsyncCluster, Cluster, ClusterError, MemberProcess, MemberStatus, ProcessCluster
+    from kvcluster.cluster.sync import AwaitableCluster
+    from kvcluster.configuration.config import TlsFiles
+    from kvcluster.embedded import EmbeddedClient
+else:
+    __getattr__ = lazy_getattr(__name__)
 
 __version__ = "0.1.0"
 
 __all__ = [
+    "Alarm",
     "AsyncCluster",
+    "AwaitableCluster",
     "Client",
+    "ClientClosedError",
     "Cluster",
+    "ClusterError",
     "Compare",
     "DeleteOp",
     "DeleteResult",
+    "Election",
+    "EmbeddedClient",
     "Event",
     "GetResult",
+    "KeepAlive",
     "KeyValue",
+    "Lease",
     "LeaseInfo",
     "LeaseLost",
+    "Lock",
     "MemberInfo",
+    "MemberProcess",
+    "MemberStatus",
+    "Namespaced",
+    "NoLeader",
+    "NotLeader",
+    "Permission",
     "ProcessCluster",
     "PutIfResult",
     "PutOp",
     "PutResult",
+    "READ",
+    "READWRITE",
     "RangeOp",
+    "RangeOptions",
     "RangeResult",
+    "RemoteClient",
+    "RpcError",
+    "Session",
+    "SessionExpired",
     "Status",
+    "Stm",
+    "TlsConfig",
+    "TlsFiles",
     "TxnOp",
     "TxnResult",
+    "UnavailableError",
+    "WRITE",
     "WatchBatch",
     "Watcher",
     "connect",
     "keep_alive",
     "prefix_end",
+    "run_stm",
 ]
-
-if not TYPE_CHECKING:
-    __getattr__ = lazy_getattr(__name__, client=__all__, cluster=["AsyncCluster", "Cluster", "ProcessCluster"])
 
 
 def __dir__() -> list[str]:

@@ -47,6 +47,7 @@ from kvcluster.client import (
     error_of,
     is_retryable,
 )
+from kvcluster.client.interface import Watch
 from kvcluster.encoding.packed import Packed
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
 from kvcluster.member import (
@@ -97,7 +98,7 @@ class MemberHost(Protocol):
         """Schedules a turn of the driver: there is something to do."""
 
 
-class EmbeddedClient(UnaryCalls):
+class EmbeddedClient(UnaryCalls, Watch):
     """Implements interface.Client on an in-process member.
 
     Args:
@@ -300,7 +301,7 @@ class EmbeddedClient(UnaryCalls):
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
-    ) -> EmbeddedWatcher:
+    ) -> Watcher:
         watcher = EmbeddedWatcher(self._forget, key or b"\x00", range_end, start_revision, prev_kv)
         watcher.attach(self._host())
         self._watchers[watcher] = None

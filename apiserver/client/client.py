@@ -97,6 +97,7 @@ class WatchStream:
             yield WatchEvent(kind, obj)
 
     async def close(self) -> None:
+        """Closes the watch."""
         await self._stream.close()
 
 

@@ -72,6 +72,7 @@ class HttpTransport:
 
     @classmethod
     def from_kubeconfig(cls, kubeconfig: Kubeconfig) -> HttpTransport:
+        """Returns a transport with the server URL, token and TLS settings of a kubeconfig."""
         return cls(kubeconfig.server, token=kubeconfig.token, ssl_context=kubeconfig.ssl_context)
 
     @property
@@ -81,6 +82,11 @@ class HttpTransport:
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
     ) -> TransportResponse:
+        """Sends a request and returns the complete response, whatever its status code. Redirects are not followed.
+
+        Raises:
+            ServerUnreachableError: The connection failed, or `request_timeout_s` passed.
+        """
         try:
             async with self._open().request(
                 method,
@@ -99,6 +105,11 @@ class HttpTransport:
             raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe(error)}") from error
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
+        """Sends a request and returns the open response, such as a watch. The caller must close it.
+
+        Raises:
+            ServerUnreachableError: No response arrived.
+        """
         limit_s = next((float(value) + self._watch_grace_s for name, value in query if name == "timeoutSeconds"), None)
         try:
             response = await self._open().request(

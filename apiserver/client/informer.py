@@ -59,9 +59,11 @@ class Indexer:
         return key in self._objects
 
     def find(self, key: str) -> Object | None:
+        """Returns the object with this key, or None."""
         return self._objects.get(key)
 
     def objects(self) -> Objects:
+        """Returns all cached objects, as a new list."""
         return list(self._objects.values())
 
     def by_index(self, index: str, value: str) -> Objects:
@@ -92,6 +94,7 @@ class Indexer:
         return old
 
     def remove(self, key: str) -> Object | None:
+        """Removes an object from the cache and its indexes. Returns it, or None if it was not cached."""
         old = self._objects.pop(key, None)
         if old is not None:
             for name, function in self._functions.items():
@@ -162,6 +165,7 @@ class Informer:
         return self._reflector.resource_version
 
     def is_synced(self) -> bool:
+        """Whether the initial list has been loaded into the cache (upstream: HasSynced)."""
         return self._synced.is_set()
 
     async def synced(self) -> None:

@@ -16,7 +16,8 @@ from kvcluster.timing.clock import Clock, SystemClock
 class TimerHandle(Protocol):
     """A pending call. It may be cancelled twice, or after it ran."""
 
-    def cancel(self) -> None: ...
+    def cancel(self) -> None:
+        """Cancels the call, unless it has already run."""
 
 
 class TimerClock(Clock, Protocol):
@@ -46,7 +47,9 @@ class LoopClock(SystemClock):
         return self
 
     def call_later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> TimerHandle:
+        """Schedules `callback(*args)` in `delay_s` seconds, and returns a handle that cancels it."""
         return asyncio.get_running_loop().call_later(delay_s, callback, *args)
 
     async def sleep(self, delay_s: float) -> None:
+        """Waits for `delay_s` seconds."""
         await asyncio.sleep(delay_s)

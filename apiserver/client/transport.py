@@ -38,7 +38,8 @@ class LineStream(Protocol):
 
     def __aiter__(self) -> AsyncIterator[Any]: ...
 
-    async def close(self) -> None: ...
+    async def close(self) -> None:
+        """Closes the response."""
 
 
 class Transport(Protocol):
@@ -48,8 +49,32 @@ class Transport(Protocol):
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
-    ) -> TransportResponse: ...
+    ) -> TransportResponse:
+        """Sends a request and returns the complete response, whatever its status code.
 
-    async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream: ...
+        Args:
+            method: The HTTP method.
+            path: The percent-encoded path, starting with "/".
+            query: The query parameters, as (name, value) pairs.
+            headers: The request headers, as (name, value) pairs.
+            body: The request body.
 
-    async def close(self) -> None: ...
+        Raises:
+            ServerUnreachableError: No response arrived.
+        """
+
+    async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
+        """Sends a request and returns the open response, such as a watch. The caller must close it.
+
+        Args:
+            method: The HTTP method.
+            path: The percent-encoded path, starting with "/".
+            query: The query parameters, as (name, value) pairs.
+            headers: The request headers, as (name, value) pairs.
+
+        Raises:
+            ServerUnreachableError: No response arrived.
+        """
+
+    async def close(self) -> None:
+        """Closes the transport and releases its connections."""

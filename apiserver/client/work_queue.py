@@ -103,6 +103,7 @@ class WorkQueue(Generic[Key]):
         self._failures.pop(key, None)
 
     def failures(self, key: Key) -> int:
+        """Returns the number of the key's failures since the last `forget` (upstream: NumRequeues)."""
         return self._failures.get(key, 0)
 
     async def get(self) -> Key:

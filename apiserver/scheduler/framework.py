@@ -76,18 +76,23 @@ class Tracker(Protocol):
 
     filters: bool
 
-    def add_node(self, node: NodeInfo) -> None: ...
+    def add_node(self, node: NodeInfo) -> None:
+        """Records a node and the pods on it."""
 
     def remove_node(self, name: str) -> None:
         """Forgets the node and its pods."""
 
-    def add_pod(self, pod: PodInfo, node_name: str) -> None: ...
+    def add_pod(self, pod: PodInfo, node_name: str) -> None:
+        """Records a pod that was added to a known node."""
 
-    def remove_pod(self, pod: PodInfo, node_name: str) -> None: ...
+    def remove_pod(self, pod: PodInfo, node_name: str) -> None:
+        """Forgets a pod that was removed from a known node."""
 
-    def group(self, node_name: str) -> Hashable: ...
+    def group(self, node_name: str) -> Hashable:
+        """Returns the node's group, such as its topology domain. `filter` and `score` receive this value."""
 
-    def filter(self, group: Any) -> Status: ...
+    def filter(self, group: Any) -> Status:
+        """Returns SUCCESS if the pod may run on the nodes of a group, or else the rejection."""
 
     def score(self, groups: Mapping[Any, int]) -> dict[Any, int]:
         """Scores the groups of feasible nodes.

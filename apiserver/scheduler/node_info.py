@@ -55,6 +55,7 @@ class NodeInfo:
             self.requested, self.scored = before.requested.copy(), before.scored.copy()
 
     def add_pod(self, pod: PodInfo) -> None:
+        """Adds a pod and its requests, replacing a pod with the same key. Plugins may call it only on a `copy`."""
         self.remove_pod(pod.key)
         self.pods[pod.key] = pod
         if pod.terms:
@@ -65,6 +66,7 @@ class NodeInfo:
             self.scored[name] = self.scored.get(name, 0) + amount
 
     def remove_pod(self, key: PodKey) -> None:
+        """Removes a pod and its requests, if it is present. Plugins may call it only on a `copy`."""
         pod = self.pods.pop(key, None)
         if pod is not None:
             self.pods_with_terms.pop(key, None)
@@ -74,6 +76,7 @@ class NodeInfo:
                 self.scored[name] -= amount
 
     def copy(self) -> NodeInfo:
+        """Returns a copy whose pods can be added and removed without affecting this one."""
         return NodeInfo(self.node, self)
 
 

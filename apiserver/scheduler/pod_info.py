@@ -140,6 +140,7 @@ class PodInfo:
         return clone
 
     def without_node(self) -> PodInfo:
+        """Returns a copy of the pod without `spec.nodeName`."""
         spec = {name: value for name, value in self.spec.items() if name != "nodeName"}
         return PodInfo({**self.pod, "spec": spec}, self)
 

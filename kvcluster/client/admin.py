@@ -97,9 +97,11 @@ class AuthCalls(RpcSender):
         await self._send("Auth/AuthEnable")
 
     async def auth_disable(self) -> None:
+        """Disables authentication. Users and roles are kept."""
         await self._send("Auth/AuthDisable")
 
     async def auth_is_enabled(self) -> bool:
+        """Returns whether authentication is enabled."""
         return (await self._read("Auth/AuthStatus", pb.AuthStatusResponse)).enabled
 
     async def user_add(self, user: str, password: str | None) -> None:
@@ -108,9 +110,20 @@ class AuthCalls(RpcSender):
         await self._send("Auth/UserAdd", pb.AuthUserAddRequest(name=user, password=password or "", options=options))
 
     async def user_delete(self, user: str) -> None:
+        """Deletes a user.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+            InvalidAuthManagementError: Authentication is enabled, and the user is root.
+        """
         await self._send("Auth/UserDelete", pb.AuthUserDeleteRequest(name=user))
 
     async def user_change_password(self, user: str, password: str) -> None:
+        """Changes a user's password.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+        """
         await self._send("Auth/UserChangePassword", pb.AuthUserChangePasswordRequest(name=user, password=password))
 
     async def user_roles(self, user: str) -> list[str]:
@@ -118,21 +131,47 @@ class AuthCalls(RpcSender):
         return list((await self._read("Auth/UserGet", pb.AuthUserGetResponse, pb.AuthUserGetRequest(name=user))).roles)
 
     async def users(self) -> list[str]:
+        """Returns the names of all users."""
         return list((await self._read("Auth/UserList", pb.AuthUserListResponse)).users)
 
     async def user_grant_role(self, user: str, role: str) -> None:
+        """Grants a role to a user.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+            RoleNotFoundError: The role does not exist.
+        """
         await self._send("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=user, role=role))
 
     async def user_revoke_role(self, user: str, role: str) -> None:
+        """Revokes a role from a user.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+            RoleNotGrantedError: The user does not have the role.
+        """
         await self._send("Auth/UserRevokeRole", pb.AuthUserRevokeRoleRequest(name=user, role=role))
 
     async def role_add(self, role: str) -> None:
+        """Adds a role without permissions.
+
+        Raises:
+            RoleAlreadyExistsError: The role exists.
+            RoleEmptyError: The name is empty.
+        """
         await self._send("Auth/RoleAdd", pb.AuthRoleAddRequest(name=role))
 
     async def role_delete(self, role: str) -> None:
+        """Deletes a role, and revokes it from all users.
+
+        Raises:
+            RoleNotFoundError: The role does not exist.
+            InvalidAuthManagementError: Authentication is enabled, and the role is root.
+        """
         await self._send("Auth/RoleDelete", pb.AuthRoleDeleteRequest(role=role))
 
     async def roles(self) -> list[str]:
+        """Returns the names of all roles."""
         return list((await self._read("Auth/RoleList", pb.AuthRoleListResponse)).roles)
 
     async def role_permissions(self, role: str) -> list[Permission]:
@@ -146,6 +185,17 @@ class AuthCalls(RpcSender):
         await self._send("Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=role, perm=perm))
 
     async def role_revoke(self, role: str, key: bytes, range_end: bytes = b"") -> None:
+        """Revokes a role's permission on a key range.
+
+        Args:
+            role: The name of the role.
+            key: The key, or the start of the range, as it was granted.
+            range_end: The exclusive end of the range, as it was granted. Empty for a single key.
+
+        Raises:
+            RoleNotFoundError: The role does not exist.
+            PermissionNotGrantedError: The role has no permission on exactly this range.
+        """
         request = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=range_end)
         await self._send("Auth/RoleRevokePermission", request)
 
@@ -154,6 +204,7 @@ class MaintenanceCalls(RpcSender):
     """etcd's Maintenance service. Calls affect the member at the current endpoint; alarms are cluster-wide."""
 
     async def alarms(self) -> list[Alarm]:
+        """Returns the active alarms of all members."""
         found = await self._read("Maintenance/Alarm", pb.AlarmResponse)
         return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType.Name(alarm.alarm))) for alarm in found.alarms]
 
@@ -162,6 +213,7 @@ class MaintenanceCalls(RpcSender):
         await self._set_alarm(pb.AlarmRequest.ACTIVATE, alarm)
 
     async def disarm(self, alarm: Alarm) -> None:
+        """Deactivates an alarm that `alarms` returned."""
         await self._set_alarm(pb.AlarmRequest.DEACTIVATE, alarm)
 
     async def _set_alarm(self, action: int, alarm: Alarm) -> None:
@@ -169,6 +221,7 @@ class MaintenanceCalls(RpcSender):
         await self._send("Maintenance/Alarm", request)
 
     async def defragment(self) -> None:
+        """Defragments the member's backend. On a kvcluster member it does nothing, because the store is in memory."""
         await self._send("Maintenance/Defragment")
 
     async def hash_kv(self, revision: int = 0) -> int:
@@ -198,6 +251,16 @@ class MemberCalls(RpcSender):
         await self._send("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=id))
 
     async def member_update(self, id: int, peer_urls: list[str]) -> None:
+        """Replaces a member's peer URLs.
+
+        Args:
+            id: The member ID.
+            peer_urls: The new peer URLs.
+
+        Raises:
+            MemberNotFoundError: The member does not exist.
+            PeerUrlExistsError: Another member has one of the URLs.
+        """
         await self._send("Cluster/MemberUpdate", pb.MemberUpdateRequest(ID=id, peerURLs=peer_urls))
 
     async def member_promote(self, id: int) -> None:

@@ -13,9 +13,11 @@ from kvcluster import pb
 from kvcluster.client import codec
 from kvcluster.client.admin import AuthCalls, MaintenanceCalls, MemberCalls
 from kvcluster.client.interface import (
+    KV,
     Compare,
     DeleteResult,
     GetResult,
+    Lease,
     LeaseInfo,
     MemberInfo,
     Op,
@@ -29,7 +31,7 @@ from kvcluster.client.interface import (
 from kvcluster.errors import LeaseNotFoundError
 
 
-class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls):
+class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
     """Implements interface.KV, interface.Lease, status, members and all of admin.py. A subclass provides the transport."""
 
     # -- KV ---------------------------------------------------------------------------------------------------------

@@ -324,9 +324,11 @@ class Stm:
         return None if kv is None else kv.value
 
     def put(self, key: bytes, value: bytes) -> None:
+        """Buffers a write of the key until the commit."""
         self._writes[key] = value
 
     def delete(self, key: bytes) -> None:
+        """Buffers a deletion of the key until the commit."""
         self._writes[key] = None
 
     async def _commit(self) -> bool:

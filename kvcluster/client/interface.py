@@ -494,6 +494,13 @@ class Client(KV, Watch, Lease, Protocol):
 
     Methods raise the errors of kvcluster.errors, with etcd's messages. The remote client also raises TimeoutError, and
     ConnectionLostError (an OSError) if no endpoint responds.
+
+    Example:
+
+        async with await kvcluster.connect("http://127.0.0.1:2379") as client:
+            await client.put(b"greeting", b"hello")
+            found = await client.get(b"greeting")
+            assert found.kv.value == b"hello"
     """
 
     async def status(self) -> Status:

@@ -98,34 +98,41 @@ class Namespaced:
     # ---- KV ----
 
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
+        """Reads one key of the namespace, like `Client.get`."""
         found = await self._client.get(self._in(key, b"")[0], revision=revision, serializable=serializable)
         return found._replace(kv=self._maybe(found.kv))
 
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
+        """Reads a range of keys within the namespace, like `Client.range`."""
         result: RangeResult = self._result(await self._client.range(*self._in(key, range_end), **options))
         return result
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
+        """Writes a key in the namespace, like `Client.put`."""
         result: PutResult = self._result(
             await self._client.put(self._in(key, b"")[0], value, lease=lease, prev_kv=prev_kv)
         )
         return result
 
     async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
+        """Deletes a key or a range of keys within the namespace, like `Client.delete`."""
         result: DeleteResult = self._result(await self._client.delete(*self._in(key, range_end), prev_kv=prev_kv))
         return result
 
     async def txn(
         self, compare: Sequence[Compare] = (), success: Sequence[Op] = (), failure: Sequence[Op] = ()
     ) -> TxnResult:
+        """Runs a transaction like `Client.txn`. The keys of all conditions and operations get the prefix."""
         result: TxnResult = self._result(await self._client.txn(*self._txn_parts(compare, success, failure)))
         return result
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
+        """Writes a key of the namespace if it is unchanged, like `Client.put_if`."""
         found = await self._client.put_if(self._in(key, b"")[0], value, mod_revision=mod_revision, lease=lease)
         return found._replace(kv=self._maybe(found.kv))
 
     async def delete_if(self, key: bytes, *, mod_revision: int) -> PutIfResult:
+        """Deletes a key of the namespace if it is unchanged, like `Client.delete_if`."""
         found = await self._client.delete_if(self._in(key, b"")[0], mod_revision=mod_revision)
         return found._replace(kv=self._maybe(found.kv))
 
@@ -139,7 +146,8 @@ class Namespaced:
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
-    ) -> NamespacedWatcher:
+    ) -> Watcher:
+        """Opens a watch within the namespace, like `Client.watch`. Events have keys without the prefix."""
         watcher = await self._client.watch(
             *self._in(key, range_end),
             start_revision=start_revision,
@@ -152,12 +160,15 @@ class Namespaced:
         return event._replace(kv=self._kv(event.kv), prev_kv=self._maybe(event.prev_kv))
 
     async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
+        """Grants a lease with a TTL in seconds, like `Client.grant`. All namespaces share the leases."""
         return await self._client.grant(ttl_s, id=id)
 
     async def revoke(self, id: int) -> None:
+        """Revokes a lease and deletes its keys in all namespaces, like `Client.revoke`."""
         await self._client.revoke(id)
 
     async def keep_alive_once(self, id: int) -> LeaseInfo:
+        """Renews a lease for its full TTL, like `Client.keep_alive_once`."""
         return await self._client.keep_alive_once(id)
 
     async def time_to_live(self, id: int, *, keys: bool = False) -> LeaseInfo:

@@ -18,9 +18,10 @@ from kvcluster.client.calls import UnaryCalls
 from kvcluster.client.channel import Channel
 from kvcluster.client.endpoints import TlsConfig, parse_endpoints
 from kvcluster.client.errors import TOKEN_ERRORS
+from kvcluster.client.interface import Watch, Watcher
 from kvcluster.client.pool import ChannelPool
 from kvcluster.client.retry import call_with_retry
-from kvcluster.client.watch import RemoteWatcher, WatchSession
+from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError
 
 _PATH = "/etcdserverpb.Maintenance/Snapshot"
@@ -81,8 +82,16 @@ async def _nothing(channel: Channel) -> None:
     """Does nothing: `connect` only needs the connection."""
 
 
-class RemoteClient(UnaryCalls):
-    """interface.Client over gRPC. Created by `connect`; an async context manager that closes the client."""
+class RemoteClient(UnaryCalls, Watch):
+    """interface.Client over gRPC. Created by `connect`; an async context manager that closes the client.
+
+    Example:
+
+        async with await connect("http://127.0.0.1:2379") as client:
+            await client.put(b"greeting", b"hello")
+            found = await client.get(b"greeting")
+            assert found.kv.value == b"hello"
+    """
 
     def __init__(
         self, pool: ChannelPool, *, timeout_s: float = DEFAULT_TIMEOUT_S, user: str = "", password: str = ""
@@ -141,7 +150,7 @@ class RemoteClient(UnaryCalls):
         start_revision: int = 0,
         prev_kv: bool = False,
         progress_notify: bool = False,
-    ) -> RemoteWatcher:
+    ) -> Watcher:
         return await self._watches.open(key, range_end, start_revision, prev_kv, progress_notify, self.timeout_s)
 
 

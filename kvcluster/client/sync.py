@@ -19,8 +19,9 @@ from functools import wraps
 from typing import Any, ParamSpec, Self
 
 from kvcluster.client.interface import WatchBatch
-from kvcluster.client.remote import RemoteClient, RemoteWatcher
+from kvcluster.client.remote import RemoteClient
 from kvcluster.client.remote import connect as connect_async
+from kvcluster.client.watch import RemoteWatcher
 from kvcluster.process.loop_thread import Handle, LoopCaller, LoopThread, blocking
 
 __all__ = [
@@ -71,7 +72,15 @@ class SyncWatcher(Handle):
 
 
 class SyncClient(LoopCaller):
-    """A blocking facade with the methods of RemoteClient. Create it with `connect`."""
+    """A blocking facade with the methods of RemoteClient. Create it with `connect`.
+
+    Example:
+
+        with connect("http://127.0.0.1:2379") as client:
+            client.put(b"greeting", b"hello")
+            found = client.get(b"greeting")
+            assert found.kv.value == b"hello"
+    """
 
     def __init__(self, thread: LoopThread, client: RemoteClient) -> None:
         self._thread = thread

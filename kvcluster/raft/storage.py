@@ -27,6 +27,8 @@ class LogStorage(Protocol):
     Indexes start at 1. Do not call these methods while the node handles an input.
     """
 
+    __slots__ = ()
+
     @property
     def wants_snapshot(self) -> bool:
         """Whether a snapshot was requested that does not exist."""
@@ -58,7 +60,8 @@ class LogStorage(Protocol):
     def first_index(self) -> int:
         """Returns the index of the oldest entry, or the last index + 1 if there is none."""
 
-    def last_index(self) -> int: ...
+    def last_index(self) -> int:
+        """Returns the index of the newest entry, or the first index - 1 if there is none."""
 
     def snapshot(self) -> Snapshot:
         """Returns the newest snapshot.
@@ -74,7 +77,8 @@ class LogStorage(Protocol):
             ValueError: The entries would leave a gap.
         """
 
-    def set_hard_state(self, hard_state: HardState) -> None: ...
+    def set_hard_state(self, hard_state: HardState) -> None:
+        """Stores the term, vote and commit index."""
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
         """Replaces the snapshot and the log by a snapshot from the leader.
@@ -114,7 +118,7 @@ class LogStorage(Protocol):
         """
 
 
-class MemoryStorage:
+class MemoryStorage(LogStorage):
     """An in-memory `LogStorage`, for tests and for members that need no durability.
 
     A member can restart with it if the log is complete, or if a snapshot covers the entries before the log.
@@ -263,6 +267,7 @@ class MemoryStorage:
         self._first = index + 1
 
     def check_invariants(self) -> None:
+        """Asserts that indexes are contiguous, terms never decrease, and no gap follows the snapshot. For tests."""
         for position, entry in enumerate(self._entries):
             assert entry.index == self._first + position
         terms = [self._previous_term, *(entry.term for entry in self._entries)]

@@ -17,9 +17,11 @@ def backoff_s(failures: int, first_s: float, last_s: float) -> float:
 class Clock(Protocol):
     """A source of wall-clock time, in seconds since the epoch, and of monotonic time."""
 
-    def now_s(self) -> float: ...
+    def now_s(self) -> float:
+        """Returns the wall-clock time, in seconds since the epoch."""
 
-    def monotonic_s(self) -> float: ...
+    def monotonic_s(self) -> float:
+        """Returns the monotonic time in seconds. Only differences are meaningful."""
 
 
 class SystemClock:
@@ -28,7 +30,9 @@ class SystemClock:
     __slots__ = ()
 
     def now_s(self) -> float:
+        """Returns the wall-clock time, in seconds since the epoch."""
         return time.time()
 
     def monotonic_s(self) -> float:
+        """Returns the monotonic time in seconds. Only differences are meaningful."""
         return time.monotonic()

@@ -73,6 +73,7 @@ data = peer.take_output()
     "kvcluster": ETCD,
     "kvcluster.client": ETCD,
     "kvcluster.client.concurrency": STORE_CLIENT,
+    "kvcluster.client.interface": ETCD,
     "kvcluster.client.keepalive": STORE_CLIENT + "lease = await client.grant(60)",
     "kvcluster.client.namespace": STORE_CLIENT,
     "kvcluster.client.remote": ETCD,

@@ -53,10 +53,13 @@ class Cloud(Protocol):
         """Deletes the Service's load balancer, if it exists."""
 
     async def list_routes(self) -> list[CloudRoute]:
+        """Returns the cluster's routes in the cloud."""
         return []
 
     async def create_route(self, route: CloudRoute) -> None:
+        """Creates a route that sends the traffic for a pod CIDR to its node."""
         return
 
     async def delete_route(self, route: CloudRoute) -> None:
+        """Deletes a route that `list_routes` returned."""
         return

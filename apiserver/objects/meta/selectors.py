@@ -84,6 +84,7 @@ class LabelSelector(NamedTuple):
         return not self.requirements and not self.is_nothing
 
     def matches(self, labels: Mapping[str, str] | None) -> bool:
+        """Returns whether the selector matches these labels. None means no labels."""
         if self.is_nothing:
             return False
         found = labels or {}

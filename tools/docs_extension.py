@@ -1,0 +1,98 @@
+"""A Griffe extension that completes the docstrings for the API reference.
+
+`put = blocking(AsyncCluster.put)` is an attribute to a static analysis. This extension replaces it with a copy of the method.
+"""
+
+from __future__ import annotations
+
+import ast
+import copy
+from collections.abc import Iterator
+from typing import Any
+
+import griffe
+
+INTERNAL = (
+    "apiserver.cluster.aio.AsyncLocalCluster.clock",
+    "apiserver.cluster.aio.AsyncLocalCluster.fault_injector",
+    "apiserver.cluster.aio.AsyncLocalCluster.fleet",
+    "apiserver.cluster.aio.AsyncLocalCluster.nodes",
+    "apiserver.cluster.aio.AsyncLocalCluster.real_nodes",
+    "apiserver.cluster.aio.ClusterSnapshot.machines",
+    "apiserver.cluster.aio.ClusterSnapshot.store",
+    "apiserver.cluster.objects.ObjectCommands.reference",
+    "apiserver.scheduler.scheduler.Scheduler.schedule_one",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.__init__",
+    "apiserver.server.fault_injection.request_log.LoggedRequest.matches",
+    "kvcluster.client.remote.RemoteClient.__init__",
+    "kvcluster.client.sync.SyncClient.__init__",
+    "kvcluster.cluster.aio.AsyncCluster.member",
+    "kvcluster.embedded.EmbeddedClient.__init__",
+    "kvcluster.embedded.EmbeddedClient.move_watches",
+    "kvcluster.embedded.EmbeddedClient.share_packed",
+    "kvcluster.process.loop_thread.AsyncFacade.__init__",
+    "kvcluster.process.loop_thread.Handle.__init__",
+)
+"""Members of public classes that only our own packages use. The reference leaves them out."""
+
+
+class BlockingMethods(griffe.Extension):
+    """Resolves `blocking(...)`. A configuration field gets the help of its `Flag`, and an etcd error its message."""
+
+    def __init__(self) -> None:
+        self._wrappers: list[griffe.Attribute] = []
+
+    def on_attribute_instance(self, *, node: Any, attr: griffe.Attribute, **_: Any) -> None:
+        if isinstance(attr.value, griffe.ExprCall) and str(attr.value.function) == "blocking":
+            self._wrappers.append(attr)
+        elif attr.name == "text" and attr.path.startswith("kvcluster.errors.") and attr.parent.docstring is None:
+            attr.parent.docstring = griffe.Docstring(f"The error `{attr.value}`.", parent=attr.parent)
+        elif isinstance(node, ast.AnnAssign):
+            for call in ast.walk(node.annotation):
+                if isinstance(call, ast.Call) and ast.unparse(call.func) == "Flag":
+                    attr.annotation = attr.annotation.slice.elements[0]
+                    if attr.docstring is None and isinstance(call.args[0], ast.Constant):
+                        attr.docstring = griffe.Docstring(call.args[0].value, parent=attr)
+
+    def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
+        for module in _list_modules(pkg):
+            for member in module.members.values():
+                if not member.is_alias and member.is_class:
+                    _inherit_docstrings(member)
+        wrappers, self._wrappers = self._wrappers, []
+        for wrapper in wrappers:
+            wrapper.parent.set_member(wrapper.name, _unwrap(wrapper, pkg.modules_collection))
+        for path in INTERNAL:
+            if path.startswith(f"{pkg.name}."):
+                pkg.modules_collection.del_member(path)
+
+
+def _list_modules(module: griffe.Module) -> Iterator[griffe.Module]:
+    yield module
+    for member in module.members.values():
+        if not member.is_alias and member.is_module:
+            yield from _list_modules(member)
+
+
+def _inherit_docstrings(owner: griffe.Class) -> None:
+    """An override without a docstring has that of its base class, as in `help`."""
+    for name, member in owner.members.items():
+        if not member.is_alias and member.is_function and member.docstring is None and name != "__init__":
+            inherited = (base.members[name].docstring for base in owner.mro() if name in base.members)
+            member.docstring = next(filter(None, inherited), None)
+
+
+def _unwrap(wrapper: griffe.Attribute, modules: griffe.ModulesCollection) -> griffe.Function:
+    method = modules[wrapper.value.arguments[0].canonical_path]
+    handles = [each.value for each in wrapper.value.arguments if getattr(each, "name", "") == "handle"]
+    _, *parameters = method.parameters
+    function = griffe.Function(
+        wrapper.name,
+        parameters=griffe.Parameters(griffe.Parameter("self"), *map(copy.copy, parameters)),
+        returns=handles[0] if handles else method.returns,
+        lineno=wrapper.lineno,
+        endlineno=wrapper.endlineno,
+    )
+    if source := wrapper.docstring or method.docstring:
+        function.docstring = griffe.Docstring(source.value, parent=function, parser=source.parser)
+    return function

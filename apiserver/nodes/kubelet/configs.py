@@ -219,7 +219,7 @@ def find_unsupported(pod: Object) -> ActionFailure | None:
 
 
 def limits_of(resources: Object) -> Limits:
-    """The limits of a container, or else those of its pod. resources: as in ContainerLife."""
+    """Returns a container's limits, or else its pod's. `resources` is as in ContainerLife."""
     requests = resources.get("requests") or {}
     shared = (resources.get(POD) or {}).get("limits") or {}
     limits = {**shared, **(resources.get("limits") or {})}

@@ -105,7 +105,7 @@ class PodWorker:
         self._on_end = on_end
         self._volumes = Volumes(
             self.directory / "volumes", context.client, context.sources, context.clock,
-            lambda: self._others.start(self._refresh()),            context.runtime, context.root / DRIVERS,
+            lambda: self._others.start(self._refresh()), context.runtime, context.root / DRIVERS,
         )  # fmt: skip
         self.tasks: dict[PodAction, asyncio.Task[None]] = {}
         self._others = Tasks()

@@ -170,7 +170,7 @@ class ContainerLife:
     # ------------------------------------------------------------------------------------------------ changes
 
     def on_runtime_change(self, found: Sequence[Container], now_s: float) -> None:
-        """Updates the state. found: the containers of this name in the runtime, oldest first."""
+        """Updates the state from the runtime's containers of this name, oldest first."""
         found = [container for container in found if container.attempt > self._forgotten]
         known, newest = self.current, found[-1] if found else None
         if newest is None:
@@ -282,7 +282,7 @@ def _id_of(status: Object) -> str:
 
 
 def _container_of(state: Object | None, status: Object) -> Container | None:
-    """The container that `state` describes; None if it has not run. status: the container status that contains it."""
+    """Returns the container that `state` in a container status describes, or None if it has not run."""
     running, ended = (state or {}).get("running"), (state or {}).get("terminated")
     attempt = status.get("restartCount") or 0
     if running:

@@ -189,11 +189,10 @@ async def _read_message(reader: asyncio.StreamReader) -> bytes:
 
 
 async def publish_dns_server(client: Client, address: str, endpoint: Endpoint) -> None:
-    """Creates the Service `kube-dns`, which shows the DNS server to users, and its EndpointSlice.
+    """Creates the Service `kube-dns` with the cluster IP `address`, and an EndpointSlice for the server's `endpoint`.
 
-    address: of the Service. endpoint: where the server listens. Does not change a Service for another DNS server.
-
-    Names and labels are those of kubeadm's clusters. Raises StatusError, for example if another Service has the address.
+    A Service for another DNS server is left unchanged. Names and labels are those of kubeadm's clusters. Raises
+    StatusError, for example if another Service has the address.
     """
     metadata = {"name": NAME, "namespace": NAMESPACE, "labels": _LABELS}
     ports = [{"name": name, "protocol": protocol, "port": PORT, "targetPort": PORT} for name, protocol in _PORTS]

@@ -40,7 +40,7 @@ class ServicePort(NamedTuple):
 
 
 def read_service(service: Object, slices: Sequence[Object]) -> list[ServicePort]:
-    """The ports of a Service; none if it is headless or of type ExternalName. slices: the Service's EndpointSlices."""
+    """Returns a Service's ports with the endpoints in its EndpointSlices. Headless and ExternalName Services have none."""
     spec = service["spec"]
     cluster_address = spec.get("clusterIP") or "None"
     if cluster_address == "None" or ":" in cluster_address or spec.get("type") == "ExternalName":

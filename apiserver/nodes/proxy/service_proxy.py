@@ -43,10 +43,10 @@ class ServiceNetwork(NamedTuple):
 
 
 class ServiceProxy:
-    """The proxy for all nodes that share a network. It works while `run` runs.
+    """The Service proxy for all nodes that share a network. It is active during `run`.
 
-    The kernel forwards connections to pods. This process forwards those to endpoints that only the host can reach, such as
-    the API server. on_written: called with the new rules after each change.
+    The kernel forwards connections to pods. This process forwards those to endpoints that only the host can reach, such
+    as the API server. `on_written` is called with the new rules after each change.
     """
 
     def __init__(

@@ -57,10 +57,10 @@ def _reject_claim(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
 
 
 def claim_statuses(container: Object, find: Callable[[str, str], Iterable[Object]]) -> list[Object]:
-    """The entries of a container's allocatedResourcesStatus for its claims.
+    """Builds the entries of a container's allocatedResourcesStatus for its ResourceClaims.
 
-    find: (the claim's name in the pod, the request) → its devices, with resourceID and health. The request is "" for all, and has
-    no subrequest name.
+    `find` takes the claim's name in the pod and a request name, and returns the devices with resourceID and health. The
+    request name is "" for all requests, and never includes a subrequest.
     """
     statuses = []
     for claim in (container.get("resources") or {}).get("claims") or ():

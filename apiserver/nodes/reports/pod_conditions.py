@@ -47,7 +47,7 @@ def os_error_text(error: OSError) -> str:
 
 
 class Readiness(NamedTuple):
-    """The condition Ready. status: "True" or "False"; reason and message are empty for "True"."""
+    """The Ready condition. `status` is "True" or "False"; `reason` and `message` are empty for "True"."""
 
     status: str
     reason: str = ""

@@ -21,7 +21,9 @@ _CONDITION = "AllContainersRestarting"
 
 
 def restart_conditions(spec: Object, phase: str, *, is_restarting: bool) -> dict[str, Readiness]:
-    """The condition of pods that have a rule with RESTART_ALL. is_restarting: whether all containers are being restarted."""
+    """Builds the condition of a pod with a RESTART_ALL rule. `is_restarting` tells whether such a restart is in
+    progress.
+    """
     if not can_restart_all(spec):
         return {}
     if phase in ("Succeeded", "Failed"):

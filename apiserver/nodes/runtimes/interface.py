@@ -48,7 +48,7 @@ class DnsConfig(NamedTuple):
 
 
 class PortMapping(NamedTuple):
-    """A port of the node that leads to a port of the pod (hostPort). protocol: "TCP", "UDP" or "SCTP"."""
+    """A hostPort, which maps a port of the node to a port of the pod. `protocol` is "TCP", "UDP" or "SCTP"."""
 
     container_port: int
     host_port: int
@@ -134,9 +134,9 @@ class DeviceNode(NamedTuple):
 
 
 class Limits(NamedTuple):
-    """Limits and requests of a container. cpu_millis: thousandths of a core. 0: no limit, or no request.
+    """The limits and requests of a container. CPU is in millicores, and 0 means no limit or no request.
 
-    pod_memory_bytes: the limit of all containers of the pod together.
+    `pod_memory_bytes` limits all containers of the pod together.
     """
 
     cpu_millis: int = 0
@@ -233,16 +233,17 @@ class Container(NamedTuple):
 
 
 class ResourceUsage(NamedTuple):
-    """The usage of a container. cpu_ns: CPU time since its start. memory_bytes: its working set."""
+    """The usage of a container: its CPU time since the start (`cpu_ns`) and its working set (`memory_bytes`)."""
 
     cpu_ns: int
     memory_bytes: int
 
 
 class Attached(Protocol):
-    """The streams of a command, or of a container's own process.
+    """The streams of an exec command, or of a container's main process.
 
-    stdout, stderr: end when the process has closed them. stderr: None with a terminal, which has one stream for both.
+    `stdout` and `stderr` reach EOF when the process closes them. With a terminal, both share one stream and `stderr` is
+    None.
     """
 
     stdout: asyncio.StreamReader
@@ -275,7 +276,7 @@ class PullSecret(NamedTuple):
 
 
 class Image(NamedTuple):
-    """An image in the runtime. names: with tags and with digests. user: a number or a name, "" for root."""
+    """An image in the runtime. `names` has its tags and digests. `user` is a number, a name, or "" for root."""
 
     id: str
     names: Sequence[str] = ()
@@ -302,11 +303,11 @@ def short_name(name: str) -> str:
 class Runtime(Protocol):
     """A container runtime, as the kubelet uses it. Every call may raise RuntimeFailure.
 
-    on_change: set by the kubelet; called in the event loop with the id of a sandbox when its state or that of one of its
-    containers has changed.
+    The kubelet sets `on_change`. The runtime calls it in the event loop with a sandbox's ID when the sandbox or one of
+    its containers changes state.
 
-    Logs are files in CRI's format: `TIME stdout|stderr F|P TEXT`. TIME: RFC 3339 with nanoseconds. F: a full line, or the end of
-    one. P: a part of a line, which continues in the next entry.
+    Logs are files in CRI's format: `TIME stdout|stderr F|P TEXT`. TIME is RFC 3339 with nanoseconds.
+    F marks a full line or the end of one, and P a partial line that continues in the next entry.
     """
 
     on_change: Callable[[str], None]
@@ -370,7 +371,7 @@ class Runtime(Protocol):
         """Begins a new log file, after the kubelet has renamed the old one."""
 
     async def pull_image(self, name: str, secrets: Sequence[PullSecret] = ()) -> str:
-        """Returns the image's id. secrets: tried one after the other; without any, the image is pulled anonymously."""
+        """Pulls an image and returns its ID. The `secrets` are tried in order; without any, the pull is anonymous."""
 
     async def find_image(self, name: str) -> Image | None: ...
 
@@ -379,17 +380,17 @@ class Runtime(Protocol):
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
     ) -> Attached:
-        """Runs a command in the container. stdin: whether it has any input."""
+        """Runs a command in the container. `stdin` tells whether it gets any input."""
 
     async def attach(self, container_id: str) -> Attached: ...
 
     async def connect(
         self, sandbox_id: str, port: int, host: str = "", *, from_inside: bool = False
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Connects to a TCP port of the pod from the node, as probes do. Raises OSError.
+        """Connects from the node to a TCP port of the pod, as probes do. Raises OSError.
 
-        host: an address other than the pod's. from_inside: connects from the pod itself, as port-forward does, so that it also
-        reaches processes that only listen on 127.0.0.1.
+        `host` overrides the pod's address. `from_inside` connects from the pod's own network, as port-forward does,
+        which also reaches servers that listen only on 127.0.0.1.
         """
 
     async def stats(self) -> dict[str, ResourceUsage]:

@@ -36,9 +36,9 @@ def search_path() -> str:
 
 
 def missing_packages(runtime: str, path: str = "", plugin_dirs: Sequence[str] = PLUGIN_DIRS) -> list[str]:
-    """The Debian packages that a runtime needs, and that are not installed. runtime: "process" or "cri".
+    """Returns the Debian packages that the runtime "process" or "cri" needs, but that are not installed.
 
-    path: where binaries are searched; "": `search_path`.
+    Binaries are looked up in `path`, by default `search_path()`.
     """
     path = path or search_path()
     missing = [
@@ -71,7 +71,7 @@ def find_plugins(directories: Sequence[str] = PLUGIN_DIRS) -> str | None:
 
 
 def find_busybox(path: str = "") -> Path | None:
-    """A busybox that runs without libraries, and so in an image that contains nothing else. path: see `missing_packages`."""
+    """Finds a statically linked busybox, which runs in an otherwise empty image. `path` is as in `missing_packages`."""
     for directory in (path or search_path()).split(":"):
         file = shutil.which("busybox", path=directory)
         if file is not None and is_static(Path(file)):

@@ -66,7 +66,7 @@ class Log:
 
 
 class ContainerLogs:
-    """The logs of all pods of a fleet. now_s: returns the time in seconds since the epoch."""
+    """The logs of all pods of a fleet. `now_s` returns the time in seconds since the epoch."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._now_s = now_s

@@ -62,7 +62,9 @@ class DeviceStatus:
             self._informers.informer(CLAIMS).add_handler(on_change=self._prepare)
 
     async def report(self, keys: Collection[Key], conditions: Mapping[str, str], reason: str, message: str) -> None:
-        """Sets conditions of devices in all claims that have them. conditions: "True", "False" or "Unknown" by type."""
+        """Sets device conditions in all ResourceClaims that have the devices. `conditions` maps each type to its
+        status.
+        """
         for claim in (await self._client.list_all(CLAIMS))[0]:
             for device in claim_devices(claim):
                 if (device["driver"], device["pool"], device["device"]) in keys:

@@ -219,9 +219,9 @@ class PodRun:
         self._context.needs.leave(self.machine.pod["metadata"]["uid"])
 
     async def close(self, *, is_gone: bool) -> None:
-        """Waits for the requests of a simulation that has ended, or cancels them.
+        """Waits for the requests of a stopped simulation if the pod `is_gone`, and cancels them otherwise.
 
-        is_gone: the pod is no longer in the API. Often one of the requests has removed it, and gets its response.
+        Often one of those requests has deleted the pod and still waits for its response.
         """
         if not is_gone:
             for task in self._tasks:

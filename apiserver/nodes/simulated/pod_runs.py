@@ -41,7 +41,7 @@ class PodRuns:
         self._closing = Tasks()
 
     def update(self, pod: Object, node: SimulatedNode, old: Object | None = None) -> None:
-        """Called when the pod or the rules have changed. old: the pod before its change."""
+        """Called when the pod or the rules have changed. `old` is the previous version of the pod."""
         uid = pod["metadata"]["uid"]
         if uid in self._runs:
             self._follow(self._runs[uid], pod, self._runs[uid].update)

@@ -30,7 +30,7 @@ PIECE_BYTES = 32 * 1024
 
 
 class ChannelSession:
-    """The streams of one WebSocket, by their number. protocol: one of the above, or ""."""
+    """The streams of one WebSocket, by channel number. `protocol` is the negotiated subprotocol, or ""."""
 
     def __init__(self, socket: WebSocket, protocol: str, count: int) -> None:
         self._socket = socket

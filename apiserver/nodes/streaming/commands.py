@@ -43,9 +43,9 @@ Status = dict[str, Any]
 
 
 async def serve_command(request: web.BaseRequest, start: Start) -> web.StreamResponse:
-    """Runs a command for the client, and sends it the exit code. start: called when the client is connected.
+    """Serves an exec request: calls `start` once the client is connected, and sends the exit code.
 
-    If the client disconnects, the command gets the input that has arrived, and runs on. Its output is dropped.
+    If the client disconnects, the command gets the input that has arrived and keeps running. Its output is discarded.
     """
     return await _serve(request, start, is_command=True)
 
@@ -120,9 +120,9 @@ async def _connect(
 
 
 async def _copy(streams: Mapping[str, Stream], process: Attached, *, ends_with_client: bool) -> int:
-    """Copies the streams until the process has ended, and returns its exit code.
+    """Copies the streams until the process exits, and returns its exit code.
 
-    ends_with_client: also ends when the client has disconnected and the process has got its input; then returns 0.
+    With `ends_with_client`, it also returns 0 once the client has disconnected and its input is delivered.
     """
     inputs = [("stdin", _write_input), ("resize", _resize)]
     feeding = asyncio.gather(*(feed(streams[name], process) for name, feed in inputs if name in streams))

@@ -28,9 +28,9 @@ DETACH_S = 1.0
 
 
 class SpdyClientSession(asyncio.Protocol):
-    """A connection to the streaming server. Unread data of a stream makes the server wait.
+    """A SPDY connection to the streaming server. Unread data in a stream applies backpressure to the server.
 
-    work: a task that the session keeps alive.
+    The session keeps the task in `work` alive.
     """
 
     def __init__(self) -> None:
@@ -118,7 +118,7 @@ class SpdyClientSession(asyncio.Protocol):
 
 
 async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyClientSession:
-    """Connects to the streaming server. protocol: COMMANDS or PORTS. Raises RuntimeFailure."""
+    """Connects to the streaming server with the protocol COMMANDS or PORTS. Raises RuntimeFailure."""
     parts = urlsplit(url)
     request = (
         f"POST {parts.path}{'?' + parts.query if parts.query else ''} HTTP/1.1\r\nHost: {parts.netloc}\r\nContent-Length: 0\r\n"
@@ -141,9 +141,9 @@ async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyCl
 
 
 class CommandStreams:
-    """The streams of a command or of a container: see `Attached`.
+    """Implements `Attached` for an exec command or a container.
 
-    exit_code: reads the exit code, for `attach`. That of a command arrives on its streams.
+    For attach, `exit_code` reads the container's exit code. That of a command arrives on its streams.
     """
 
     def __init__(

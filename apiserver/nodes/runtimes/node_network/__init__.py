@@ -39,7 +39,7 @@ async def open_node() -> NodeNamespace | BareNode:
 
 
 async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
-    """Starts a node whose pods can reach other networks. runs_images: see NodeNamespace. Raises NamespacesRejectedError."""
+    """Starts a NodeNamespace whose pods have egress to other networks. Raises NamespacesRejectedError."""
     node = NodeNamespace(runs_images=runs_images)
     await node.start()
     try:

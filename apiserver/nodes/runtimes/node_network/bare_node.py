@@ -45,11 +45,10 @@ class _Environment(NamedTuple):
 
 
 class BareNode:
-    """A node without namespaces.
+    """A node without namespaces. Call `start` first and `close` last.
 
-    Starts with `start`, ends with `close`. why: the system's error. limits: a message for users about what does not work.
-
-    Each pod has its own address in 127.0.0.0/8. The variables HOST and POD_IP contain it.
+    `why` is the system's error, and `limits` tells users what does not work. Each pod has its own address in
+    127.0.0.0/8, which is in the environment variables HOST and POD_IP.
     """
 
     def __init__(self, why: str = "no namespaces") -> None:

@@ -15,13 +15,13 @@ from apiserver.protocols.forwarding import forward, open_port
 
 
 class HostPorts:
-    """The TCP and UDP host ports of a pod. address: the one of its node.
+    """The TCP and UDP hostPorts of a pod on the node with this `address`.
 
-    A port is open on 127.0.0.1 of the host, unless the pod names another address. It is also open in the node's own network,
-    where other pods reach it at the node's address. If pods of several nodes have the same port, it leads to the first of them on
-    the host.
+    A port listens on 127.0.0.1 of the host, unless the pod names another address. It also listens in the node's
+    network, where other pods reach it at the node's address. If pods of several nodes use the same port, the first one
+    gets it on the host.
 
-    Ports are opened before the pod starts, because it must not start if one of them is in use: RuntimeFailure is then raised.
+    Ports are opened before the pod starts, because it must not start if one is in use. That raises RuntimeFailure.
     """
 
     def __init__(self, ports: Sequence[PortMapping], node: NodeNamespace | BareNode, address: str) -> None:

@@ -217,9 +217,9 @@ class NodeNamespace:
     async def add_pod(
         self, pod: str, hostname: str, *, host_network: bool = False, settings: Mapping[str, str] = {}
     ) -> str:
-        """Returns the pod's address. host_network: it shares the node's network, and the address is the node's.
+        """Creates a pod's network and returns its address, which is the node's with `host_network`.
 
-        settings: sysctls by name, such as "net.core.somaxconn". Raises OSError.
+        `settings` are sysctls by name, such as "net.core.somaxconn". Raises OSError.
         """
         if host_network:
             await self._request("add_pod", pod, hostname, "", 0, "", {})

@@ -45,9 +45,9 @@ async def connect_outside(
 
 
 async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) -> None:
-    """Works until the node is closed. Raises FileNotFoundError if `nft` is not installed.
+    """Forwards egress connections until the node is closed. Raises FileNotFoundError if `nft` is not installed.
 
-    connect: connects from the host to an address and port; default: `connect_outside`.
+    `connect` opens a connection from the host to an address and port. The default is `connect_outside`.
     """
     connect = connect or partial(connect_outside, node)
 
@@ -71,10 +71,10 @@ async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) 
 
 
 async def open_http_proxy(node: NodeNamespace, connect: Connect | None = None, *, beyond: str | None = None) -> str:
-    """Opens an HTTP proxy in the node, for processes of the node itself that need the internet. Returns its URL.
+    """Opens an HTTP proxy for the node's own processes that need the internet, and returns its URL.
 
-    Pods cannot use it, because it reaches all ports of the host.
-    This process resolves the names of servers. beyond: URL of the proxy that the host must use; None: as in the environment.
+    Pods cannot use it, because it reaches all ports of the host. This process resolves the host names. `beyond` is the
+    URL of the upstream proxy; with None, it comes from the environment.
     """
     connect = connect or partial(connect_outside, node)
     further = urlsplit(beyond if beyond is not None else getproxies().get("https", ""))

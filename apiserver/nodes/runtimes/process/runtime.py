@@ -58,9 +58,12 @@ class _Pod:
 
 @dataclass(slots=True)
 class _Run:
-    """A container. start, running, ends, log: set when it was started. exited: set when `container` contains its exit code.
+    """One run of a container. `start`, `running`, `ends` and `log` are set when it starts.
 
-    held: open volumes, see `_hold_volumes`. commands: the PIDs of commands that `exec` has started in it.
+    Attributes:
+        exited: Set when `container` has its exit code.
+        held: The open volumes; see `_hold_volumes`.
+        commands: The PIDs of its exec commands.
     """
 
     config: ContainerConfig

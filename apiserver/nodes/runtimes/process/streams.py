@@ -44,7 +44,7 @@ class Output(asyncio.Protocol):
             reader.feed_data(data)
 
     def connection_lost(self, error: Exception | None) -> None:
-        """error: ignored; a terminal reports EIO when its last process has ended."""
+        """Ignores the error, because a terminal reports EIO when its last process has exited."""
         if self._log is not None:
             self._log.end(self._stream)
         for reader in self._readers:
@@ -154,7 +154,7 @@ class Input:
 
 
 class Readers(NamedTuple):
-    """Readers for the output of a process. stderr: None with a terminal."""
+    """Readers for the output of a process. With a terminal, `stderr` is None."""
 
     stdout: asyncio.StreamReader
     stderr: asyncio.StreamReader | None
@@ -242,7 +242,7 @@ class Ends:
 
 
 class ProcessStreams:
-    """The streams of a command or of a container: see `Attached`. close: called when they are closed."""
+    """Implements `Attached` for an exec command or a container. `close` is called when the streams are closed."""
 
     def __init__(
         self,

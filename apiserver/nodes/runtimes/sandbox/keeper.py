@@ -94,7 +94,9 @@ class Keeper:
     def do_add_pod(
         self, pod: str, hostname: str, address: str, prefix_length: int, gateway: str, settings: dict[str, str]
     ) -> None:
-        """Creates the namespaces and the network of a pod. address "": the pod shares the node's network. settings: sysctls."""
+        """Creates a pod's namespaces and network, with the sysctls in `settings`. Without `address`, it shares the
+        node's network.
+        """
         kernel.unshare(kernel.NEW_HOSTNAME | kernel.NEW_IPC | (kernel.NEW_NETWORK if address else 0))
         try:
             socket.sethostname(hostname)
@@ -178,7 +180,7 @@ class Keeper:
     def do_usage(self, *arguments: int) -> None:
         """Writes the usage of workloads to a file, because it can be too long for a message.
 
-        arguments: PIDs, by default those of all running workloads; the file.
+        The arguments are the PIDs, by default those of all running workloads, followed by the file's descriptor.
         """
         *processes, file = arguments
         with open(file, "w", closefd=False) as found:

@@ -92,7 +92,7 @@ def open_process(process: int) -> int:
 
 
 def enter(namespace: int, kinds: int) -> None:
-    """Enters existing namespaces. namespace: a descriptor of /proc/PID/ns/…, or a pidfd for those of a process."""
+    """Calls setns with a descriptor of /proc/PID/ns/…, or with a pidfd for the namespaces of a process."""
     _check(_libc.setns(namespace, kinds))
 
 
@@ -103,9 +103,12 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
 
 
 class MountInfo(NamedTuple):
-    """A mount. flags: READ_ONLY and others. is_slave: what the host mounts in it and unmounts changes here, too.
+    """An entry of mountinfo.
 
-    source: a device, or the name that was given for a file system without one.
+    Attributes:
+        flags: READ_ONLY and others.
+        is_slave: Whether the host's mounts and unmounts propagate into it.
+        source: A device, or the given name of a file system without one.
     """
 
     number: int
@@ -131,12 +134,12 @@ def read_mounts(process: str = "/proc/self") -> list[MountInfo]:
 
 
 def make_read_only(target: str, flags: int) -> None:
-    """Makes one mount read-only. flags: those that it has; an unprivileged user may not clear them."""
+    """Remounts one mount read-only. `flags` are its current flags, which an unprivileged user may not clear."""
     mount("", target, flags=REMOUNT | BIND | READ_ONLY | flags)
 
 
 def make_tree_read_only(target: str, flags: int = 0) -> None:
-    """Makes a mount, and everything mounted in it, read-only. flags: further ones for all of them."""
+    """Makes a mount and all its submounts read-only, and sets the additional `flags` on them."""
     attributes = struct.pack("=QQQQ", READ_ONLY | flags, 0, 0, 0)
     if _libc.syscall(_MOUNT_SETATTR, -1, os.fsencode(target), _WHOLE_TREE, attributes, len(attributes)) == 0:
         return

@@ -138,9 +138,9 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: Allowed | None 
 
 
 def _open_all_but(hidden: Sequence[str], directory: str = "/") -> Iterator[int]:
-    """Opens files and directories, one at a time, that together contain everything in `directory` except hidden ones.
+    """Yields open files and directories that together cover `directory`, except for the `hidden` paths.
 
-    hidden: paths without symlinks.
+    The hidden paths must not contain symlinks.
     """
     for entry in os.scandir(directory):
         if entry.path in hidden or entry.is_symlink():

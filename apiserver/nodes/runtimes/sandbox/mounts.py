@@ -57,9 +57,9 @@ def open_processes() -> str:
 
 
 class MemoryVolumes:
-    """Tmpfs volumes. Each is mounted at a directory of the host, and ends when this directory is deleted.
+    """The tmpfs volumes of a node. Each is mounted on a host directory, until that directory is deleted.
 
-    namespace: the mount namespace in which containers find them; None if there are none.
+    `namespace` is the mount namespace in which containers find them, or None if there are none.
     """
 
     def __init__(self) -> None:

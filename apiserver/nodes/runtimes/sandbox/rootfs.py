@@ -48,9 +48,9 @@ _MANY = 200
 
 
 class Volume(NamedTuple):
-    """A file or directory of the host (source), and its path in the container (target). Both are absolute.
+    """A host file or directory (`source`) and its path in the container (`target`). Both are absolute.
 
-    sub_path: a file or directory in the source. Other containers may replace what is there, so symlinks in it are not followed.
+    `sub_path` is a path in the source. Other containers may replace it, so symlinks in it are not followed.
     """
 
     source: str
@@ -62,10 +62,13 @@ class Volume(NamedTuple):
 def change_root(
     volumes: list[Volume], files: dict[str, str], hidden: Sequence[str] = (), *, read_only: bool = False
 ) -> None:
-    """Gives this process the file system described above. files: contents by path, unless a volume hides the path.
+    """Builds the container's root file system and pivots into it. The process needs its own PID namespace, for /proc.
 
-    hidden: files and directories of the host that it sees only in volumes. There may be nothing at some of these paths.
-    read_only: only volumes and /dev can be written to. The process needs a PID namespace of its own, for /proc.
+    Args:
+        volumes: The volumes to mount.
+        files: File contents by path, unless a volume hides the path.
+        hidden: Host paths that are visible only in volumes. They need not exist.
+        read_only: Limits writes to the volumes and /dev.
     """
     for volume in volumes:
         _check_permission(volume.source)
@@ -170,7 +173,7 @@ def _protect_host(view: _View) -> None:
 
 
 def _hide(path: str, shown: str) -> None:
-    """Puts an empty file or directory in place of a private one. shown: where the container sees it."""
+    """Masks a private path with an empty file or directory. `shown` is where the container sees it."""
     if os.path.realpath(shown) != shown:  # behind a symlink to _MACHINE, where it is hidden, too
         return
     with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
@@ -216,9 +219,11 @@ def _make_like(volume: Volume, path: str) -> None:
 
 
 class _View:
-    """Shows the host's files at the same paths. mounted: paths of the host's mounts. volumes: are mounted later.
+    """Exposes the host's files at the same paths. `mounted` are the host's mount points; `volumes` are mounted later.
 
-    overlays: the paths of the overlays. hidden: sockets and pipes, to which a workload could write although they are read-only.
+    Attributes:
+        overlays: The paths of the overlays.
+        hidden: Sockets and pipes, which a workload could write to even on a read-only mount.
     """
 
     def __init__(self, mounted: set[str], home: str, volumes: list[Volume]) -> None:

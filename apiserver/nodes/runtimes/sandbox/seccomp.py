@@ -100,7 +100,7 @@ def forbid_changing_others() -> int:
 
 
 def find_syscall_table() -> SyscallTable:
-    name = os.uname().table
+    name = os.uname().machine
     if name not in _MACHINES:
         raise OSError(errno.ENOSYS, f"on {name}, pods cannot be kept from changing other processes")
     return _MACHINES[name]

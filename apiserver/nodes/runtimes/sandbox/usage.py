@@ -18,11 +18,9 @@ class _Process(NamedTuple):
 
 
 def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int, tuple[int, int]]:
-    """Returns (nanoseconds of CPU time, bytes of memory) by PID; {} on systems without /proc.
+    """Returns (CPU time in nanoseconds, memory in bytes) by PID, from the /proc at `directory`, or {} without /proc.
 
-    directory: /proc of these processes.
-
-    This includes descendants, also ended ones for which their parent has waited. Shared memory counts for each process.
+    It includes descendants, also those that have exited and were reaped. Shared memory counts for each process.
     """
     processes = _read_processes(directory)
     found = {workload: (0, 0) for workload in workloads if workload in processes}
@@ -33,10 +31,11 @@ def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int
 
 
 def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int = 0) -> int:
-    """Returns the bytes that a process and its descendants use alone. It takes longer than `read_usage`.
+    """Returns the private memory of a process tree in bytes. It is slower than `read_usage`.
 
-    Memory that they share counts once. Mapped files of a disk do not count, because the kernel can drop them. written_bytes: from
-    `read_written`. Workloads may have mapped these files, so only the larger one of both counts.
+    Memory that the processes share counts once. File-backed mappings do not count, because the kernel can drop them.
+    `written_bytes` is from `read_written`. The processes may have mapped those files, so only the larger of the two
+    counts.
     """
     sizes_kb = {"Pss_Anon": 0, "Pss_Shmem": 0}
     for number, _ in _find_descendants(_read_processes(directory), {workload}):

@@ -1,4 +1,4 @@
-"""The kubelet's own port, for API servers and monitoring that cannot use its unix socket."""
+"""The kubelet's HTTPS port: authentication and authorization of API servers and monitoring clients."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ def test_if_the_disk_is_full_the_old_files_stay(tmp_path: Path, monkeypatch):
     with pytest.raises(OSError):
         write_files(tmp_path, {"a": File(b"2")})
     assert (tmp_path / "a").read_bytes() == b"1"
-    assert len(list(tmp_path.iterdir())) == 3  # a, ..data and the directory that ..data symlinks to
+    assert len(list(tmp_path.iterdir())) == 3  # a, ..data and the directory that ..data links to
 
 
 def test_a_sub_path_cannot_leave_its_volume(tmp_path: Path):
@@ -257,7 +257,7 @@ async def test_a_claim_mounts_the_directory_of_its_volume(api, client, runtime, 
     await client.create(
         "persistentvolumeclaims", {"metadata": {"name": "mine", "namespace": "default"}, "spec": claim_spec}
     )
-    # Everybody can name the volume of another claim.
+    # Any PVC can name the PersistentVolume of another.
     await eventually(lambda: any('persistentvolumeclaim "mine" is not bound' in text for text in event_messages(api)))
     claim = await client.get("persistentvolumeclaims", "mine", "default")
     own = {field: claim["metadata"][field] for field in ("namespace", "name", "uid")}

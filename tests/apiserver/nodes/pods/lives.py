@@ -1,4 +1,4 @@
-"""Pods whose lives have to be the same on every node, by their names."""
+"""Pod lifecycle scenarios, by name, that must run the same on simulated and real nodes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.apiserver.nodes.pods.both_nodes import ENDLESS, IGNORES_TERM, Act, Li
 ENDS = ["true"]
 FAILS = ["sh", "-c", "exit 3"]
 FOR_EVER = ["sh", "-c", f"trap 'exit 143' TERM; {ENDLESS} & wait"]
-"""Without the trap, TERM would have no effect, because the process is the first process of its container."""
+"""Without the trap, SIGTERM would have no effect, because the shell is PID 1 of its container."""
 STUBBORN = ["sh", "-c", f"{IGNORES_TERM}; {ENDLESS}"]
 POLITE = ["sh", "-c", f"trap 'exit 0' TERM; {ENDLESS} & wait"]
 POLITE_NOTES = {"nodes.kvcluster/terminate-exit-code": "0"}

@@ -1,4 +1,4 @@
-"""The same pods have the same life on simulated nodes as on nodes that run processes."""
+"""Differential test: pods have the same lifecycle on simulated nodes as on real nodes."""
 
 from __future__ import annotations
 

@@ -313,7 +313,7 @@ def test_a_deleted_pod_ends_within_its_grace_period(data: st.DataObject):
 @settings(deadline=None)
 @given(runs=st.lists(st.sampled_from([1.0, 30.0, 599.0, 900.0]), min_size=2, max_size=12))
 def test_pauses_between_restarts_double_until_a_container_runs_long(runs: list[float]):
-    """The pauses are 0, 10, 20, 40 … up to 300 s, and begin again after a container has run for ten minutes."""
+    """The backoff is 0, 10, 20, 40 … up to 300 s, and resets after a container has run for ten minutes."""
     sim, lengths = PodSimulation(pod()), iter(runs)
     pauses: list[float] = []
     for length in lengths:

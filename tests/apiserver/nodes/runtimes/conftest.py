@@ -47,7 +47,7 @@ def user(request: pytest.FixtureRequest) -> int:
 
 
 def find_user(name: str) -> int:
-    """The id of "root" or of an "unprivileged user". Skips the test if this is not possible."""
+    """The id of "root" or of an "ordinary user". Skips the test if this is not possible."""
     if name == "root":
         if os.getuid() != 0:
             pytest.skip("these tests do not run as root")

@@ -140,7 +140,7 @@ for leaves in (False, True):  # the connection to a child
 
 
 async def test_workloads_cannot_use_the_unix_sockets_of_a_cluster(pods, tmp_path):
-    """Who reaches the store controls everything."""
+    """Access to the store gives control of the whole cluster."""
     async with AsyncCluster(members=1) as store:
         url = await store.listen(path=str(tmp_path / "store.sock"))
         command = ["python3", "-S", "-c", ASK, url.removeprefix("unix://")]
@@ -234,7 +234,7 @@ own.kill()
 
 
 async def test_workloads_change_the_limits_and_priorities_only_of_their_own_processes(pods):
-    """A limit of CPU time would end any other workload of the user."""
+    """A CPU time limit would kill any other process of the user."""
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
     await pods.open()
     lines = await pods.output("python3", "-S", "-c", CHANGE_OTHERS, str(other.pid))

@@ -1,4 +1,4 @@
-"""What all runtimes have in common: the environment of containers, their start and end, logs, exec and attach."""
+"""Conformance tests for all runtimes: container environment, start and exit, logs, exec and attach."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ async def test_a_part_of_a_volume_can_be_mounted(pods, home):
 
 @pytest.mark.parametrize("part", ["part", "part/data"])
 async def test_a_container_cannot_replace_a_part_of_a_volume_by_a_link(pods, home, part):
-    """It could do so after the kubelet has looked, and before the runtime mounts the part into another container."""
+    """It could do so after the kubelet's check, and before the runtime mounts the subPath into another container."""
     await pods.open()
     replace = "mv /data/part /data/old; ln -s .. /data/part"
     await pods.end(await pods.start("sh", "-c", replace, mounts=[Mount(str(home / "data"), "/data")]))
@@ -134,7 +134,7 @@ async def test_a_container_cannot_replace_a_part_of_a_volume_by_a_link(pods, hom
 
 
 async def test_a_link_in_a_volume_does_not_lead_the_mounts_of_others_to_the_machine(variant, pods, home):
-    """Missing parts of the path of a mount are created."""
+    """Missing directories in a mount's path are created."""
     await pods.open()
     data, machine = Mount(str(home / "data"), "/data"), "/.machine" if variant[0] == "process" else ""
     await pods.end(await pods.start("ln", "-s", f"{machine}{home}", "/data/link", mounts=[data]))

@@ -174,7 +174,7 @@ for directory in ("/opt/one", "/opt/plain", "/srv/directory", "/volume"):
 
 
 async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes(machine: Machine, pods: Pods):
-    """Workloads behind them can change files, such as a terminal multiplexer or a desktop's D-Bus."""
+    """The servers behind them can change files, such as a terminal multiplexer or a desktop's D-Bus."""
     machine.run("rm /opt/one/socket")
     listen = [*machine.enter, "python3", "-c", LISTEN]
     listening = await asyncio.create_subprocess_exec(*listen, stdin=subprocess.PIPE, stdout=subprocess.PIPE)

@@ -1,4 +1,4 @@
-"""What containers of a CRI runtime may do, by their securityContext."""
+"""The privileges that a securityContext gives the containers of a CRI runtime."""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ def memory():
 
 @pytest.fixture
 def file(tmp_path: Path):
-    """An open file, beside a pipe that another client reads."""
+    """An open file, beside a pipe that has a reader."""
     os.mkfifo(tmp_path / "pipe")
     with open(os.open(tmp_path / "pipe", os.O_RDWR)), open(tmp_path / "file", "w") as file:
         yield file

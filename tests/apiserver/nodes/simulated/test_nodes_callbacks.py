@@ -1,4 +1,4 @@
-"""Logs and commands of simulated containers that a Python function provides, read by kubectl and the kubernetes package."""
+"""Callbacks for the logs and exec of simulated containers, used through kubectl and the kubernetes package."""
 
 from __future__ import annotations
 

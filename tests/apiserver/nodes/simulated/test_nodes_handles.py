@@ -1,4 +1,4 @@
-"""Tests can let simulated nodes fail and recover, drain them, and add and remove nodes."""
+"""Node fault injection: failing, recovering, draining, adding and removing simulated nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules for simulated pods, with which tests decide what happens to them: crash loops, slow starts and so on."""
+"""Pod fault injection: rules for crash loops, slow starts and other behavior of simulated pods."""
 
 from __future__ import annotations
 

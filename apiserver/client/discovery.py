@@ -110,7 +110,7 @@ async def _read_each(client: Client, apis: Object) -> Discovery:
 
 
 def _discovery(found: list[ServedResource], failed: list[str]) -> Discovery:
-    """found: the resources of all versions, the preferred version of each group first."""
+    """Builds the result from the resources of all versions, with the preferred version of each group first."""
     preferred: dict[tuple[str, str], ServedResource] = {}
     for served in found:
         preferred.setdefault((served.name.group, served.name.plural), served)

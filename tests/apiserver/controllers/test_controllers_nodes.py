@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.node_lifecycle import GATHER_S, GRACE_S, STARTUP_GRACE_S
+from apiserver.controllers.node_lifecycle import BATCH_PERIOD_S, GRACE_S, STARTUP_GRACE_S
 from apiserver.controllers.node_zones import NORMAL_INTERVAL_S, Zones
 
 LEASES = "coordination.k8s.io/v1/leases"
@@ -83,7 +83,7 @@ async def test_a_node_without_heartbeats_becomes_unknown_and_recovers(world):
     world.clock.advance(6.0)
     await world.settle()
     assert await readiness() == "Unknown"
-    world.clock.advance(GATHER_S)
+    world.clock.advance(BATCH_PERIOD_S)
     await world.settle()
     unreachable = {("node.kubernetes.io/unreachable", effect) for effect in ("NoExecute", "NoSchedule")}
     assert await taints(world) == {("example.com/own", "NoSchedule"), *unreachable}
@@ -161,7 +161,7 @@ async def lose(world, *, total: int, lost: int) -> list[str]:
         await world.client.create("nodes", {"metadata": {"name": name}, "status": {"conditions": [NODE_READY]}})
         await world.client.create(LEASES, {"metadata": {"name": name, "namespace": "kube-node-lease"}})
     await world.settle()
-    for second in range(int(GRACE_S + GATHER_S + NORMAL_INTERVAL_S) + 1):
+    for second in range(int(GRACE_S + BATCH_PERIOD_S + NORMAL_INTERVAL_S) + 1):
         for name in names[lost:]:
             renewed = {"spec": {"leaseTransitions": second}}
             await world.client.patch(LEASES, name, renewed, "kube-node-lease")

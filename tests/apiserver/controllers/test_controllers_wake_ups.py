@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.controllers.resource_quota import RECOUNT_S
+from apiserver.controllers.resource_quota import RESYNC_S
 from tests.apiserver.controllers.conftest import CONTAINERS, owned_by
 
 BUDGETS, JOBS, SETS = "policy/v1/poddisruptionbudgets", "batch/v1/jobs", "apps/v1/replicasets"
@@ -90,5 +90,5 @@ async def test_a_quota_counts_what_was_allocated_and_forgets_pods_of_lost_nodes(
     await world.until(lambda: has_used(requests_storage="2Gi", pods="1"), step_s=0.1)
     await world.client.delete("pods", "a", "default", grace_period_s=1)
     await world.settle()
-    world.clock.advance(RECOUNT_S)
+    world.clock.advance(RESYNC_S)
     await world.until(lambda: has_used(pods="0"))

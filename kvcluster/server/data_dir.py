@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.configuration.config import MEMBER_FILE, ServerConfig
-from kvcluster.errors import ConfigError
+from kvcluster.errors import ConfigError, DamagedLogError
 from kvcluster.member import MemberConfig, MemberRecord
 from kvcluster.server.joining import common_fields
-from kvcluster.wal import DamagedLogError, DirFiles, DiskStorage
+from kvcluster.wal import DirFiles, DiskStorage
 
 
 def find_peer_url(directory: Path) -> str:

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
@@ -104,7 +105,7 @@ async def test_an_unreachable_server_gives_one_line_and_exit_code_1():
 
 def test_the_flags_match_the_fields_of_the_plan():
     """Every flag is a field of Plan, with the same default, but kube-watch takes its server from the kubeconfig."""
-    assert sorted(WORKLOADS) == sorted(CHOICES["workload"])
+    assert sorted(WORKLOADS) == sorted(get_args(CHOICES["workload"]))
     for workload, (_, fields) in WORKLOADS.items():
         plan = Plan(workload=workload)
         for name, (_, default, _) in fields.items():

@@ -11,9 +11,8 @@ import pytest
 from kvcluster import connect
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
-from kvcluster.errors import ConfigError
+from kvcluster.errors import ConfigError, DamagedLogError
 from kvcluster.server import Server, check_hash, restore_snapshot
-from kvcluster.wal import DamagedLogError
 
 from .conftest import StartServer
 

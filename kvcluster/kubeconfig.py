@@ -45,6 +45,7 @@ class Kubeconfig(NamedTuple):
         authority: The CA bundle in PEM, or b"".
         certificate: The client certificate in PEM, or b"".
         key: The client certificate's private key in PEM, or b"".
+        server_name: The cluster's tls-server-name, or "".
     """
 
     server: str
@@ -54,6 +55,7 @@ class Kubeconfig(NamedTuple):
     authority: bytes = b""
     certificate: bytes = b""
     key: bytes = b""
+    server_name: str = ""
 
     def __repr__(self) -> str:
         return f"Kubeconfig({self.server})"
@@ -94,13 +96,14 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
         return Kubeconfig(server, token, None, namespace)
     authority = _bytes(file, of_cluster, cluster, "certificate-authority")
     certificate, key = _bytes(file, of_user, user, "client-certificate"), _bytes(file, of_user, user, "client-key")
-    tls = _trust(of_cluster, authority, cluster)
+    server_name = str(cluster.get("tls-server-name") or "")
+    tls = _trust(of_cluster, authority, cluster, server_name)
     if bool(certificate) != bool(key):
         missing = "client-certificate" if key else "client-key"
         raise KubeconfigError(f"{of_user}: {missing} is missing; a certificate and its key come together")
     if certificate:
         _load_pair(tls, of_user, certificate, key)
-    return Kubeconfig(server, token, tls, namespace, authority, certificate, key)
+    return Kubeconfig(server, token, tls, namespace, authority, certificate, key, server_name)
 
 
 def _read(file: Path) -> dict[str, Any]:
@@ -207,8 +210,7 @@ def _bytes(file: Path, where: str, entry: dict[str, Any], field: str) -> bytes:
         raise KubeconfigError(f"{where}: {field} {entry[field]}: {error.strerror or error}") from error
 
 
-def _trust(where: str, authority: bytes, cluster: dict[str, Any]) -> ssl.SSLContext:
-    server_name = str(cluster.get("tls-server-name") or "")
+def _trust(where: str, authority: bytes, cluster: dict[str, Any], server_name: str) -> ssl.SSLContext:
     try:
         return build_client_context(
             authority, verifies=not cluster.get("insecure-skip-tls-verify"), server_name=server_name

@@ -11,7 +11,7 @@ import typer
 from apiserver.cli import images
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.config import KUBERNETES_VERSION, ApiServerConfig
-from kvcluster.cli.typer_flags import add_version_flag, with_flags
+from kvcluster.cli.typer_flags import add_version_flag, reject_blank, with_flags
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -46,7 +46,11 @@ StateDir = Annotated[
 ]
 Devices = Annotated[
     list[str],
-    typer.Option(metavar="PRESET|FILE", help="Devices of every simulated node, as for `up`. Can be repeated."),
+    typer.Option(
+        metavar="PRESET|FILE",
+        parser=reject_blank,
+        help="Devices of every simulated node, as for `up`. Can be repeated.",
+    ),
 ]
 LogLevel = Annotated[str, typer.Option(help="Least severe messages to log: debug, info, warning or error.")]
 
@@ -187,7 +191,9 @@ def try_(
     manifests: Annotated[
         list[Path],
         typer.Argument(
-            metavar="PATH...", help='Files or directories with manifests, or kustomizations; "-": standard input.'
+            metavar="PATH...",
+            parser=reject_blank,
+            help='Files or directories with manifests, or kustomizations; "-": standard input.',
         ),
     ],
     nodes: Annotated[int, typer.Option(min=1, max=5000, help="Number of simulated nodes.")] = 3,
@@ -308,10 +314,19 @@ def scheduler(
 def simulate(
     nodes: Annotated[
         list[Path],
-        typer.Option(help="YAML file with nodes, as `kubectl get nodes -o yaml` prints them. Can be repeated."),
+        typer.Option(
+            metavar="PATH",
+            parser=reject_blank,
+            help="YAML file with nodes, as `kubectl get nodes -o yaml` prints them. Can be repeated.",
+        ),
     ],
     pods: Annotated[
-        list[Path], typer.Option(help="YAML file with pods. Can be repeated. Default: the pods in the --nodes files.")
+        list[Path],
+        typer.Option(
+            metavar="PATH",
+            parser=reject_blank,
+            help="YAML file with pods. Can be repeated. Default: the pods in the --nodes files.",
+        ),
     ] = [],  # noqa: B006
     again: Annotated[
         bool, typer.Option("--again", help="Also place pods that already have a node, except those of DaemonSets.")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import yaml
 
@@ -19,14 +20,16 @@ def run_kubeconfig(server: str, cert_dir: Path, user: str, groups: list[str], ou
     if not server.startswith("https://"):
         return fail(f"--server {server}: client certificates need an https:// URL", 2)
     try:
-        authority = CertDir(cert_dir).find_ca()
+        directory = CertDir(cert_dir)
+        authority = directory.find_ca()
         if authority is None:
             return fail(
                 f"--cert-dir {cert_dir}: there is no ca.crt with its ca.key; start the API server with --cert-dir", 2
             )
         issued = issue_client(authority, user, groups, for_kubeconfig=True)
+        server_name = directory.server_name(urlsplit(server).hostname or "")
         credentials = Credentials(
-            CertDir(cert_dir).ca_bundle(authority), certificate=issued.certificate, key=issued.key
+            directory.ca_bundle(authority), certificate=issued.certificate, key=issued.key, server_name=server_name
         )
         if out is None:
             yaml.safe_dump(build_kubeconfig(server.rstrip("/"), credentials), sys.stdout, sort_keys=False)

@@ -18,6 +18,7 @@ Manifests = str | Path | Mapping[str, Any] | Model | Iterable[str | Path | Mappi
 """A file, a directory, "-" for standard input, a YAML or JSON string (recognized by a line break or "{"), an object, or several.
 
 An object is a dict, or a model of the client kubernetes, kubernetes_asyncio, lightkube, kr8s or pykube.
+An empty or blank string contains no objects.
 """
 
 
@@ -47,6 +48,8 @@ def load_manifests(source: Manifests) -> list[Object]:
 
 
 def _read(source: Manifests) -> Iterator[Object | ManifestError]:
+    if isinstance(source, str) and not source.strip():
+        return  # as a path, "" would be the current directory
     if isinstance(source, str) and ("\n" in source or source.startswith("{")):
         yield from _parse(source.encode(), "the manifest")
     elif isinstance(source, str | Path):

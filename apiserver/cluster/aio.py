@@ -270,7 +270,7 @@ class AsyncLocalCluster:
 
         issued = issue_client(KeyPair(*self._api_server.signing()), user, groups, for_kubeconfig=True)
         return build_kubeconfig(
-            self.url, Credentials(self._api_server.ca, certificate=issued.certificate, key=issued.key)
+            self.url, self.credentials._replace(token="", certificate=issued.certificate, key=issued.key)
         )
 
     @property

@@ -21,6 +21,8 @@ def build_kubeconfig(url: str, credentials: Credentials = Credentials()) -> dict
         cluster["insecure-skip-tls-verify"] = True  # @kubernetes/client-node rejects http:// without it
     if credentials.ca:
         cluster["certificate-authority-data"] = _encode(credentials.ca)
+    if credentials.server_name:
+        cluster["tls-server-name"] = credentials.server_name
     user = {}
     if credentials.certificate:
         user["client-certificate-data"] = _encode(credentials.certificate)

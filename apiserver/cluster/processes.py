@@ -17,6 +17,7 @@ import asyncio
 import logging
 import os
 import signal
+import ssl
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -180,7 +181,7 @@ class SupervisedCluster:
     def credentials(self) -> Credentials:
         """An administrator's credentials, which the API server has written into its kubeconfig."""
         loaded = load_kubeconfig(self.kubeconfig_path)
-        return Credentials(loaded.authority, loaded.token, loaded.certificate, loaded.key)
+        return Credentials(loaded.authority, loaded.token, loaded.certificate, loaded.key, loaded.server_name)
 
     @property
     def store_tls(self) -> TlsConfig:
@@ -332,11 +333,14 @@ class SupervisedCluster:
         return Path(self._directory.name) / "kubeconfig"
 
     async def _responds(self) -> bool:
+        """Raises ProcessFailed for a TLS error, which no retry would fix."""
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
         try:
             await Client(transport).raw("/version")
             return True
-        except (StatusError, ServerUnreachableError):
+        except (StatusError, ServerUnreachableError) as error:
+            if isinstance(error.__cause__, ssl.SSLError):
+                raise ProcessFailed(f"the TLS handshake with the API server failed: {error}") from error
             return False
         finally:
             await transport.close()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Annotated, Any, get_args, get_origin
 
 import typer
@@ -21,17 +22,27 @@ def _name_of(flag: str) -> str:
     return flag.replace("-", "_")
 
 
+def reject_blank(argument: str) -> str:
+    """A parser for typer, which would read an empty path, such as an unset shell variable, as the current directory."""
+    if not argument.strip():
+        raise typer.BadParameter("must not be empty")
+    return argument
+
+
 def _parameter(setting: Setting) -> inspect.Parameter:
     """The parameter that typer turns into this flag."""
     text, form, name, least, most, metavar, alias = setting.flag
     kind = str if form else setting.kind
     default = setting.default_text
+    parser = None
     if get_origin(kind) is tuple:
+        if get_args(kind)[0] in (Path, str):
+            parser, metavar = reject_blank, metavar or ("PATH" if get_args(kind)[0] is Path else "TEXT")
         kind, default = list[get_args(kind)[0]], list(default)  # type: ignore[misc]
     is_switch = isinstance(default, bool) and not default
     both = f"--{name}/--no-{name}" if kind in (bool, bool | None) and not is_switch else f"--{name}"
     spellings = [both, f"--{alias}"] if alias else [both]
-    option = typer.Option(*spellings, help=text, metavar=metavar, min=None if form else least, max=most)
+    option = typer.Option(*spellings, help=text, metavar=metavar, min=None if form else least, max=most, parser=parser)
     return inspect.Parameter(
         _name_of(name), inspect.Parameter.KEYWORD_ONLY, default=default, annotation=Annotated[kind, option]
     )

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from kvcluster.process.private_dir import open_private_file, write_private_file
@@ -141,7 +141,8 @@ def _sign(
     builder = builder.add_extension(identifier, critical=False)
     if alternatives is not None:
         builder = builder.add_extension(alternatives, critical=False)
-    return builder.sign(key, hashes.SHA256()).public_bytes(_PEM)
+    is_eddsa = isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)  # EdDSA has its own hash (RFC 8410)
+    return builder.sign(key, None if is_eddsa else hashes.SHA256()).public_bytes(_PEM)
 
 
 def _builder(subject: x509.Name, issuer: x509.Name, public_key: Any, seconds: float) -> x509.CertificateBuilder:
@@ -204,6 +205,25 @@ def covers(pair: KeyPair, names: Sequence[str]) -> bool:
     known = _alternatives(certificate) or ()
     in_a_month = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=30)
     return certificate.not_valid_after_utc > in_a_month and all(_general_name(name) in known for name in names)
+
+
+def choose_server_name(certificate: bytes, host: str) -> str:
+    """The name that a client of `host` has to verify: a SAN of the serving certificate (PEM), preferably a DNS name.
+
+    Returns "" if the certificate is valid for `host` itself, has no SAN, or cannot be parsed.
+    """
+    try:
+        names = _alternatives(x509.load_pem_x509_certificate(certificate))
+    except ValueError:
+        return ""
+    if names is None or _general_name(host) in names:
+        return ""
+    dns_names = [name.lower() for name in names.get_values_for_type(x509.DNSName)]
+    if host.lower() in dns_names or f"*.{host.lower().partition('.')[2]}" in dns_names:
+        return ""
+    usable = [name.replace("*", "kubernetes") for name in dns_names]  # a wildcard matches any label
+    usable += map(str, names.get_values_for_type(x509.IPAddress))
+    return usable[0] if usable else ""
 
 
 # ---- certificate requests ----

@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 
 from apiserver.cluster import LocalCluster
 from kvcluster.security.pki import (
     KeyPair,
+    choose_server_name,
     issue_client,
     issue_serving,
     load_pair,
@@ -76,3 +77,27 @@ def test_keys_in_kubeconfigs_are_rsa_keys():
             pair = KeyPair(*(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
             assert isinstance(load_pair(pair)[1], rsa.RSAPrivateKey)
             assert pair.key.startswith(b"-----BEGIN PRIVATE KEY-----"), "not PKCS #8, which Java reads itself"
+
+
+@pytest.mark.parametrize("key", [ed25519.Ed25519PrivateKey.generate(), ed448.Ed448PrivateKey.generate()])
+def test_a_ca_with_an_eddsa_key_issues_certificates(key):
+    like, _ = load_pair(AUTHORITY)
+    validity = like.not_valid_before_utc, like.not_valid_after_utc
+    ca = x509.CertificateBuilder(like.subject, like.subject, key.public_key(), 1, *validity).sign(key, None)
+    private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    issued, _ = load_pair(issue_serving(KeyPair(ca.public_bytes(PEM), private), ["localhost"]))
+    issued.verify_directly_issued_by(ca)
+
+
+@pytest.mark.parametrize(
+    ("names", "host", "chosen"),
+    [
+        (["localhost", "127.0.0.1"], "127.0.0.1", ""),
+        (["192.0.2.1", "localhost"], "127.0.0.1", "localhost"),
+        (["192.0.2.1"], "127.0.0.1", "192.0.2.1"),
+        (["*.example.com"], "api.example.com", ""),
+        (["*.example.com"], "127.0.0.1", "kubernetes.example.com"),
+    ],
+)
+def test_a_server_name_is_chosen_if_the_certificate_does_not_name_the_host(names, host, chosen):
+    assert choose_server_name(issue_serving(AUTHORITY, names).certificate, host) == chosen

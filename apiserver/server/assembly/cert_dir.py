@@ -18,6 +18,7 @@ from kvcluster.process.user_files import read_file
 from kvcluster.security.pki import (
     KeyPair,
     PkiError,
+    choose_server_name,
     covers,
     find_pair,
     is_generated,
@@ -59,6 +60,11 @@ class CertDir:
         if found is not None and (not is_generated(found, ca) or covers(found, names)):
             return found
         return self._write(SERVING, issue_serving(ca, names))
+
+    def server_name(self, host: str) -> str:
+        """The tls-server-name for clients of `host`; "" if they need none, or there is no serving certificate."""
+        found = self._find(SERVING)
+        return "" if found is None else choose_server_name(found.certificate, host)
 
     def ca_bundle(self, ca: KeyPair) -> bytes:
         """The certificates that clients have to trust, in PEM: the cluster CA, and those that the user has supplied."""

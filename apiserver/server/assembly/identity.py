@@ -16,6 +16,8 @@ class Credentials(NamedTuple):
     token: str = ""
     certificate: bytes = b""
     key: bytes = b""
+    # The kubeconfig's tls-server-name; empty if the serving certificate names the host of the URL.
+    server_name: str = ""
 
     def __repr__(self) -> str:
         return "Credentials(…)"
@@ -34,6 +36,8 @@ class ServerIdentity(NamedTuple):
     # The front-proxy client certificate and key, for aggregated API servers, and its CA.
     proxy_ca: bytes = b""
     proxy: bytes = b""
+    # The serving certificate at startup, without its key.
+    serving: bytes = b""
 
     def __repr__(self) -> str:
         return "Identity(…)"

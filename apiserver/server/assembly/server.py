@@ -11,6 +11,7 @@ import socket
 from collections.abc import Coroutine, Iterable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 from apiserver.config import ApiServerConfig
 from apiserver.errors import service_unavailable
@@ -241,7 +242,13 @@ class ApiServer:
         """The credentials for the administrator's kubeconfig; with TLS, they are created on demand. Call it after
         `start`.
         """
-        return self._access.credentials(self._identity)
+        credentials = self._access.credentials(self._identity)
+        if not self._identity.serving:
+            return credentials
+        from kvcluster.security.pki import choose_server_name
+
+        host = urlsplit(self._url).hostname or ""
+        return credentials._replace(server_name=choose_server_name(self._identity.serving, host))
 
     def _build_tls(self, place: ServerNetwork) -> Any:
         """None for plain HTTP."""

@@ -64,7 +64,9 @@ class ApiServerTls:
         client_ca = authority.certificate if authority else b""
         if config.client_ca_file:
             client_ca = read_file(config.client_ca_file)
+        served = read_file(self._files[0]) if self._files else serving.certificate if serving else b""
         self.identity = ServerIdentity(ca, _public_part(client_ca), *(authority or ()))
+        self.identity = self.identity._replace(serving=_public_part(served))
         if not config.requestheader_client_ca_file:
             proxies = cert_dir.ensure_ca(FRONT_PROXY_CA) if cert_dir else generate_ca(FRONT_PROXY_CA)
             proxy = issue_client(proxies, PROXY_NAME)

@@ -305,3 +305,10 @@ async def test_the_kubeconfig_command_creates_a_kubeconfig_for_a_user(tmp_path: 
     process = await start(tmp_path, *arguments, "--out", str(tmp_path / "kubeconfig"))
     assert await process.wait() == 0
     assert (tmp_path / "kubeconfig").stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize("command", ["try", "up --apply", "up --devices", "scheduler simulate --nodes"])
+def test_an_empty_path_is_an_error(command: str):
+    result = CliRunner().invoke(app, [*command.split(), ""])
+    assert result.exit_code == 2
+    assert "must not be empty" in result.output

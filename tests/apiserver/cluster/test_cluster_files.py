@@ -46,3 +46,10 @@ def test_invalid_manifests_are_rejected(tmp_path: Path, text: str, message: str)
     path.write_text(text)
     with pytest.raises(ManifestError, match=message):
         load_manifests(path)
+
+
+@pytest.mark.parametrize("source", ["", " \t", "\n", [""]])
+def test_a_blank_string_contains_no_objects(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source):
+    (tmp_path / "m.yaml").write_text("{apiVersion: v1, kind: ConfigMap}")
+    monkeypatch.chdir(tmp_path)
+    assert load_manifests(source) == []

@@ -129,6 +129,7 @@ class PodWorker:
     def on_pod_delete(self) -> None:
         """Called when the pod is no longer in the API. It ends without a grace period."""
         self.machine.on_pod_delete()
+        self._status.on_pod_delete()
         self.reconcile()
 
     def on_runtime_change(self, contents: PodContents) -> None:

@@ -20,6 +20,8 @@ log = logging.getLogger(__name__)
 
 FIRST_RETRY_S = 0.2
 LAST_RETRY_S = 30.0
+WATCH_LAG_S = 1.0
+"""The first backoff after a 404 or 409. If the pod really is gone, the watch reports that first, and no retry is sent."""
 
 
 class StatusWriter:
@@ -47,6 +49,8 @@ class StatusWriter:
         self._stored: Object | None = self.status  # None: unknown, because a write has failed
         self._accepted = self.status  # from the response to the last write, so with the server's defaults
         self._writing: asyncio.Task[None] | None = None
+        self._backoff: asyncio.Event | None = None  # set to end the current backoff
+        self._is_gone = False
 
     @property
     def is_writing(self) -> bool:
@@ -60,6 +64,12 @@ class StatusWriter:
     def observe(self, pod: Object) -> None:
         """Called when the pod has changed in the API; `update` follows."""
         self._pod = pod
+
+    def on_pod_delete(self) -> None:
+        """Called when the watch reports that the pod was deleted or replaced. No further request is sent."""
+        self._is_gone = True
+        if self._backoff is not None:
+            self._backoff.set()
 
     def update(self, status: Object) -> asyncio.Task[None] | None:
         """Called when the status may have changed. Starts to write it, and returns the task, unless this is going on already."""
@@ -115,23 +125,37 @@ class StatusWriter:
         return response
 
     async def _send(self, send: Callable[[], Awaitable[Object]]) -> Object | None:
-        """Returns the response, or None if the pod is gone or was replaced by one of the same name."""
+        """Returns the response, or None if the pod is gone. Only the watch decides that: a proxy can also send a 404."""
         failures, rejection = 0, ""
-        while True:
+        while not self._is_gone:
+            first_s = FIRST_RETRY_S
             try:
                 async with self._limiter:
                     return await send()
             except StatusError as error:
                 if error.code in (404, 409):
                     log.debug("%s: %s", key_of(self._pod), error)
-                    return None
-                if error.code != 429 and error.code < 500 and str(error) != rejection:
+                    first_s = WATCH_LAG_S
+                elif error.code != 429 and error.code < 500 and str(error) != rejection:
                     rejection = str(error)
                     log.error("%s: %s", key_of(self._pod), error)
             except ServerUnreachableError:
                 pass
             failures += 1
-            await self._clock.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._back_off(backoff_s(failures, first_s, LAST_RETRY_S))
+        return None
+
+    async def _back_off(self, delay_s: float) -> None:
+        """Waits for `delay_s`, or until the pod is gone."""
+        if self._is_gone:
+            return
+        self._backoff = self._backoff or asyncio.Event()
+        timer = self._clock.call_later(delay_s, self._backoff.set)
+        try:
+            await self._backoff.wait()
+        finally:
+            timer.cancel()
+            self._backoff.clear()
 
 
 def _version(pod: Object) -> int:

@@ -223,7 +223,9 @@ class PodRun:
 
         Often one of those requests has deleted the pod and still waits for its response.
         """
-        if not is_gone:
+        if is_gone:
+            self._status.on_pod_delete()
+        else:
             for task in self._tasks:
                 task.cancel()
         await asyncio.gather(

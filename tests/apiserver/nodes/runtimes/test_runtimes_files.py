@@ -139,8 +139,8 @@ def home(machine: Machine, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
 async def test_workloads_can_write_to_a_layer_above_the_home_directory(home: str, pods: Pods, machine: Machine):
     await pods.open()
     assert await pods.output("sh", "-c", "echo text > $HOME/file; mkdir $HOME/directory; ls $HOME") == [
-        "file",
         "directory",
+        "file",
     ]
     assert machine.run(f"ls {home}") == []
 

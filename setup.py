@@ -22,8 +22,8 @@ COMPILED = {
     "apiserver/objects/protobuf": "decoder encoder envelope wire",
     "apiserver/server/registry": "metadata writes",
     "apiserver/server/storage": "interning",
-    "apiserver/scheduler": "affinity_terms cache candidates cycle event_handlers uncached_plugins framework node_info pod_info profile "
-    "queue ratings",
+    "apiserver/scheduler": "affinity_terms cache candidates cycle event_handlers uncached_plugins "
+    "framework node_info pod_info profile queue ratings",
     "apiserver/scheduler/plugins": "balanced_allocation basic image_locality inter_pod_affinity node_affinity "
     "node_resources_fit pod_topology_spread",
 }
@@ -32,6 +32,9 @@ COMPILED = {
 mypyc makes coroutines no faster, and rejects asynchronous generators and weak references to its classes. So the API server's
 packages that wait for the store or for clients stay Python. The same is true of the classes that they use all the time, such as
 requests and the watch cache: compiled, their attributes take interpreted code longer to read.
+
+A compiled class must not inherit from an interpreted exception: its instances crash the garbage collector. Such classes are in
+the modules `errors`.
 
 scheduler/plugin_calls stays Python, because the watchdog looks for its frames to name a plugin that hangs."""
 
@@ -47,7 +50,7 @@ INTERPRETED = {
 }
 """Modules of these packages that stay Python, because they run seldom: each would cost a second of compile time.
 
-raft/storage runs often, but interpreted classes, such as those of other programs, cannot inherit from compiled ones."""
+raft/storage runs often, but interpreted classes, such as those of other projects, cannot inherit from compiled ones."""
 
 PART_LINES = 50_000
 """The C compiler reads a megabyte of common headers for each file, so modules share files of about this length.

@@ -17,18 +17,43 @@ from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:  # tells type checkers and editors what `__getattr__` returns
     from apiserver.client import Client
-    from apiserver.cluster import AsyncLocalCluster, LocalCluster
-    from apiserver.config import AccessConfig
+    from apiserver.cluster import AsyncLocalCluster, ClusterSnapshot, LocalCluster, ObjectCommands
+    from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule
+    from apiserver.cluster.sync import AwaitableLocalCluster
+    from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
+    from apiserver.diagnosis.history import History
     from apiserver.errors import StatusError
-    from apiserver.server import User
+    from apiserver.server import Credentials, User
+    from apiserver.server.fault_injection import LoggedRequest
+    from apiserver.server.fault_injection.matching import Match
+    from apiserver.server.fault_injection.rules import FaultMatch
+    from apiserver.server.fault_injection.watches import WatchMatch
 else:
-    __getattr__ = lazy_getattr(
-        __name__,
-        client=["Client"],
-        cluster=["AsyncLocalCluster", "LocalCluster"],
-        config=["AccessConfig"],
-        errors=["StatusError"],
-        server=["User"],
-    )
+    __getattr__ = lazy_getattr(__name__)
 
-__all__ = ["AccessConfig", "AsyncLocalCluster", "Client", "LocalCluster", "StatusError", "User"]
+__all__ = [
+    "AccessConfig",
+    "ApiServerConfig",
+    "AsyncLocalCluster",
+    "AuditConfig",
+    "AwaitableLocalCluster",
+    "Client",
+    "ClusterSnapshot",
+    "Credentials",
+    "Device",
+    "Fault",
+    "FaultMatch",
+    "History",
+    "KubeletConfig",
+    "LocalCluster",
+    "LoggedRequest",
+    "Match",
+    "Node",
+    "ObjectCommands",
+    "Pods",
+    "Requests",
+    "Rule",
+    "StatusError",
+    "User",
+    "WatchMatch",
+]

@@ -84,6 +84,14 @@ class StatusError(Exception):
         return status
 
 
+class PatchError(StatusError):
+    """A JSON Patch cannot be applied, because of this operation."""
+
+    def __init__(self, operation: dict[str, Any]) -> None:
+        super().__init__(422, "Invalid", "the server rejected our request due to an error in our request", {})
+        self.operation = operation
+
+
 class ServerUnreachableError(Exception):
     """The server did not respond: the connection was refused, reset or closed, or timed out. The request may have succeeded."""
 

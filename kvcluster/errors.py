@@ -18,6 +18,7 @@ __all__ = [
     "ConfigError",
     "ConnectionLostError",
     "CorruptClusterError",
+    "DamagedLogError",
     "CorruptSnapshotError",
     "DowngradeInProcessError",
     "DuplicateKeyError",
@@ -101,6 +102,24 @@ class KvClusterError(Exception):
 
 class ConfigError(KvClusterError):
     """A flag, argument or file is invalid. The message names it and says what is expected."""
+
+
+class DamagedLogError(KvClusterError):
+    """Acknowledged data in the WAL or in a snapshot is no longer readable. The message says how to recover.
+
+    Args:
+        name: The name of the file.
+        problem: What is wrong with it, as the rest of a sentence.
+    """
+
+    def __init__(self, name: str, problem: str) -> None:
+        self.name, self.problem = name, problem
+        super().__init__(
+            f"{name} {problem}. The member does not start, because it would serve without data that it has acknowledged. If "
+            "the cluster has other members, remove this one (etcdctl member remove), add it again, and start it with an empty "
+            "data directory. Otherwise restore into a new directory what `kvcluster snapshot save` has saved, or the newest file "
+            "*.snapshot of this directory: kvcluster snapshot restore"
+        )
 
 
 class WrongLoopError(KvClusterError, RuntimeError):

@@ -1,24 +1,36 @@
-"""Packages that load their modules on first use, so that importing the package itself is cheap."""
+"""Lazy exports of packages (PEP 562), so that importing a package is cheap."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import re
+import sys
+from collections.abc import Callable
+from functools import cache
 from importlib import import_module
 from typing import Any
 
+_IMPORT = re.compile(r"^    from ([\w.]+) import (?:\(([^)]*)\)|(.*))", re.MULTILINE)
 
-def lazy_getattr(package: str, **modules: Iterable[str]) -> Callable[[str], Any]:
-    """Returns the `__getattr__` of a package (PEP 562): it imports the module that provides the name.
 
-    modules: the names that each module of the package provides; its own name stands for the module itself. The last module counts
-    if several provide the same name.
+def lazy_getattr(package: str) -> Callable[[str], Any]:
+    """Returns the `__getattr__` of a package, which imports each exported name when it is first used.
+
+    The exports are listed once: as the imports under `if TYPE_CHECKING:` in the package's `__init__.py`. Type checkers and
+    editors read them there, and so does this function.
     """
-    homes = {name: module for module, names in modules.items() for name in names}
 
     def load(name: str) -> Any:
-        if name not in homes:
+        home = _find_exports(package).get(name)
+        if home is None:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        module = import_module(f"{package}.{homes[name]}")
-        return module if name == homes[name] else getattr(module, name)
+        return import_module(f"{package}.{name}") if home == package else getattr(import_module(home), name)
 
     return load
+
+
+@cache
+def _find_exports(package: str) -> dict[str, str]:
+    """The module of each exported name. A pattern finds them, because importing `ast` would take longer than the package."""
+    with open(str(sys.modules[package].__file__), encoding="utf-8") as file:
+        block = file.read().partition("\nif TYPE_CHECKING:")[2]
+    return {name: home for home, *lists in _IMPORT.findall(block) for name in re.findall(r"\w+", "".join(lists))}

@@ -2,6 +2,7 @@
 
     transport        the interface for sending requests: over HTTP (http_transport), or to an in-process server
     client           reads and writes objects; raises StatusError
+    responses        decodes watch events and errors
     resources        resource names and their URL paths
     discovery        API discovery
     manifests        reads YAML and JSON manifests; kustomize builds kustomizations
@@ -26,8 +27,6 @@ from apiserver.client.client import (
     Object,
     Objects,
     PropagationPolicy,
-    WatchEvent,
-    WatchStream,
 )
 from apiserver.client.discovery import Discovery, ServedResource, discover
 from apiserver.client.events import EventRecorder, reference_to
@@ -39,6 +38,7 @@ from apiserver.client.models import Model, is_model
 from apiserver.client.objects import controller_of, is_deleting, is_finished, is_mirror, is_ready, key_of, split_key
 from apiserver.client.reflector import ListOptions, ObjectReceiver, Reflector
 from apiserver.client.resources import ResourceLike, ResourceName, path_of, resource_name
+from apiserver.client.responses import WatchEvent, WatchStream
 from apiserver.client.timing import LoopClock, TimerClock, TimerHandle
 from apiserver.client.transport import LineStream, Transport, TransportResponse
 from apiserver.client.work_queue import QueueClosedError, WorkQueue

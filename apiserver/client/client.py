@@ -10,15 +10,16 @@ request is retried, because only the caller knows whether it is idempotent. Upst
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
-from typing import Any, Literal, NamedTuple, Self
+from collections.abc import AsyncGenerator, Callable, Mapping
+from typing import Any, Literal
 
 import orjson
 
 from apiserver.client.models import Model, as_object, encode_model
 from apiserver.client.resources import ResourceLike, path_of
+from apiserver.client.responses import WatchStream, build_status_error, decode_body, read_retry_after_s
 from apiserver.client.timing import LoopClock, TimerClock
-from apiserver.client.transport import LineStream, Pairs, Transport, TransportResponse
+from apiserver.client.transport import LineStream, Pairs, Transport
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 
@@ -44,61 +45,6 @@ _PARTIAL_LIST = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 INITIAL_EVENTS_END = "k8s.io/initial-events-end"
 """Annotation of the bookmark that ends the initial events of a watch."""
-
-
-class WatchEvent(NamedTuple):
-    """A watch event. An ERROR event is raised as `StatusError` instead.
-
-    Attributes:
-        type: ADDED, MODIFIED, DELETED or BOOKMARK.
-        object: The object that changed. That of a bookmark has only metadata.
-    """
-
-    type: Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]
-    object: Object
-
-
-class WatchStream:
-    """An open watch, returned by `Client.watch`. Iterate over it with `async for` until the server closes it.
-
-    A later loop continues where an earlier one stopped. `async with await client.watch(…) as stream` closes the watch
-    when the block exits. `close` may be called at any time.
-    """
-
-    def __init__(self, stream: LineStream) -> None:
-        self._stream = stream
-        self._events = self._read()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
-
-    def __aiter__(self) -> AsyncIterator[WatchEvent]:
-        return self._events
-
-    async def _read(self) -> AsyncIterator[WatchEvent]:
-        async for line in self._stream:
-            if isinstance(line, tuple):
-                yield WatchEvent(*line)
-                continue
-            if not line or line.isspace():
-                continue
-            try:
-                event = orjson.loads(line)
-                kind, obj = event["type"], event["object"]
-            except (orjson.JSONDecodeError, KeyError, TypeError) as error:
-                raise StatusError(
-                    500, "InternalError", f"unable to decode an event from the watch stream: {error}"
-                ) from error
-            if kind == "ERROR":
-                raise _status_error(int(obj.get("code") or 500), obj, b"")
-            yield WatchEvent(kind, obj)
-
-    async def close(self) -> None:
-        """Closes the watch."""
-        await self._stream.close()
 
 
 class Client:
@@ -674,7 +620,7 @@ class Client:
                 body = b"\n".join([line async for line in stream])
             finally:
                 await stream.close()
-            raise _status_error(stream.status, _decode(body), body)
+            raise build_status_error(stream.status, decode_body(body), body)
         return stream
 
     async def _call(self, method: str, path: str, query: Pairs = (), body: Any = None, headers: Pairs = ()) -> Object:
@@ -684,16 +630,16 @@ class Client:
             response = await self.transport.request(method, path, query=query, headers=sent, body=payload)
             if response.status != 429 or attempt == MAX_THROTTLED_RETRIES:
                 break
-            retry_after_s = _retry_after_s(response)
+            retry_after_s = read_retry_after_s(response)
             if retry_after_s is None:
                 break
             await self._clock.sleep(retry_after_s)
         if self.on_warning is not None:
             for text in _WARNING.findall(response.headers.get("Warning", "")):
                 self.on_warning(re.sub(r"\\(.)", r"\1", text))
-        decoded = _decode(response.body)
+        decoded = decode_body(response.body)
         if response.status >= 300:
-            raise _status_error(response.status, decoded, response.body)
+            raise build_status_error(response.status, decoded, response.body)
         if not isinstance(decoded, dict):
             raise StatusError(500, "InternalError", f"{method} {path}: the response is not a JSON object")
         return decoded
@@ -738,50 +684,3 @@ def _name(obj: Object) -> str:
     if not name:
         raise ValueError("the object has no metadata.name")
     return str(name)
-
-
-def _decode(body: bytes) -> Any:
-    try:
-        return orjson.loads(body) if body else None
-    except orjson.JSONDecodeError:
-        return None
-
-
-def _retry_after_s(response: TransportResponse) -> float | None:
-    headers = {name.lower(): value for name, value in response.headers.items()}
-    try:
-        return max(float(headers["retry-after"]), 0.0)
-    except (KeyError, ValueError):
-        return None
-
-
-_REASONS = {
-    400: "BadRequest",
-    401: "Unauthorized",
-    403: "Forbidden",
-    404: "NotFound",
-    405: "MethodNotAllowed",
-    406: "NotAcceptable",
-    409: "Conflict",
-    410: "Gone",
-    413: "RequestEntityTooLarge",
-    415: "UnsupportedMediaType",
-    422: "Invalid",
-    429: "TooManyRequests",
-    500: "InternalError",
-    503: "ServiceUnavailable",
-    504: "Timeout",
-}
-
-
-def _status_error(code: int, status: Any, body: bytes) -> StatusError:
-    """Returns the error in a Status body. For any other body, such as a proxy's error page, uses the HTTP status."""
-    if isinstance(status, dict) and status.get("kind") == "Status":
-        return StatusError(
-            status.get("code") or code,
-            status.get("reason") or _REASONS.get(code, "Unknown"),
-            status.get("message") or "",
-            status.get("details"),
-        )
-    text = body[:512].decode("utf-8", "replace").strip() or f"the server responded with {code}"
-    return StatusError(code, _REASONS.get(code, "Unknown"), text)

@@ -8,6 +8,6 @@ storage     the log itself, which Raft reads and a member's driver writes
 """
 
 from kvcluster.wal.files import DirFiles, Files
-from kvcluster.wal.frames import SECTOR_BYTES, DamagedLogError
+from kvcluster.wal.frames import SECTOR_BYTES
 from kvcluster.wal.recovery import find_snapshot
 from kvcluster.wal.storage import DiskStorage

@@ -16,7 +16,7 @@ from __future__ import annotations
 import zlib
 from struct import Struct
 
-from kvcluster.errors import KvClusterError
+from kvcluster.errors import DamagedLogError
 
 SECTOR_BYTES = 512
 """The smallest unit that disks write."""
@@ -24,24 +24,6 @@ SECTOR_BYTES = 512
 _HEADER = Struct("<IIII")
 _POSITION = Struct("<QQ")
 _BLANK = bytes(SECTOR_BYTES)
-
-
-class DamagedLogError(KvClusterError):
-    """Acknowledged data in the WAL or in a snapshot is no longer readable. The message says how to recover.
-
-    Args:
-        name: The name of the file.
-        problem: What is wrong with it, as the rest of a sentence.
-    """
-
-    def __init__(self, name: str, problem: str) -> None:
-        self.name, self.problem = name, problem
-        super().__init__(
-            f"{name} {problem}. The member does not start, because it would serve without data that it has acknowledged. If "
-            "the cluster has other members, remove this one (etcdctl member remove), add it again, and start it with an empty "
-            "data directory. Otherwise restore into a new directory what `kvcluster snapshot save` has saved, or the newest file "
-            "*.snapshot of this directory: kvcluster snapshot restore"
-        )
 
 
 def encode_frame(payload: bytes, number: int, offset: int) -> bytes:

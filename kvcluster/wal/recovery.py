@@ -11,10 +11,10 @@ import re
 import zlib
 from collections.abc import Sequence
 
-from kvcluster.errors import ConfigError
+from kvcluster.errors import ConfigError, DamagedLogError
 from kvcluster.raft import Entry, HardState, Snapshot, decode_snapshot
 from kvcluster.wal.files import Files
-from kvcluster.wal.frames import DamagedLogError, decode_frames
+from kvcluster.wal.frames import decode_frames
 from kvcluster.wal.records import LogPosition, decode_changes, decode_head
 
 SYNCED = "synced"

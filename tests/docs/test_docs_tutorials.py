@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.nodes.runtimes.node_network import open_node
-from tests.processes import find_program
+from tests.processes import find_binary
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -62,7 +62,7 @@ def test_the_test_api_from_a_shell(tmp_path: Path):
     run(tmp_path, "sh", "-ec", f"trap 'apiserver down' EXIT\n{snippets('test-api.md', 'sh')}trap - EXIT")
 
 
-@pytest.mark.skipif(not (find_program("kubectl") and shutil.which("curl")), reason="kubectl or curl is not installed")
+@pytest.mark.skipif(not (find_binary("kubectl") and shutil.which("curl")), reason="kubectl or curl is not installed")
 async def test_the_tutorial_about_nodes(tmp_path: Path):
     await skip_without_namespaces()
     output = run(tmp_path, "sh", "-ec", f"trap 'apiserver down' EXIT\n{snippets('nodes.md', 'sh')}trap - EXIT")
@@ -70,7 +70,7 @@ async def test_the_tutorial_about_nodes(tmp_path: Path):
     assert '"GET / HTTP/1.1" 200' in output
 
 
-@pytest.mark.skipif(not find_program("kubectl"), reason="kubectl is not installed")
+@pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_commands_about_devices_print_what_the_page_shows(tmp_path: Path):
     """Except for times."""
     shown = snippets("devices.md", "console")
@@ -83,7 +83,7 @@ def test_the_commands_about_devices_print_what_the_page_shows(tmp_path: Path):
     assert [line.strip() for line in lines] == [line.strip() for line in expected]
 
 
-@pytest.mark.skipif(not find_program("kubectl"), reason="kubectl is not installed")
+@pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 async def test_the_tutorial_about_device_drivers(tmp_path: Path):
     await skip_without_namespaces()
     (tmp_path / "examples").symlink_to(ROOT / "examples")
@@ -103,8 +103,8 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
 
 
 def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():
-    page = (ROOT / "docs/compatibility.md").read_text().partition("## Programs")[2].partition("\n## ")[0]
-    tested = (ROOT / "tests/acceptance/program_constraints.txt").read_text().splitlines()
+    page = (ROOT / "docs/compatibility.md").read_text().partition("## Third-party software")[2].partition("\n## ")[0]
+    tested = (ROOT / "tests/acceptance/operator_constraints.txt").read_text().splitlines()
     versions = re.findall(r"`([a-z-]+) ([0-9.]+)`", page)
     assert len(versions) == 7
     assert {f"{name}=={version}" for name, version in versions} <= {*tested}

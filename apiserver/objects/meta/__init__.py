@@ -97,7 +97,7 @@ from apiserver.objects.meta.objects import (
 )
 from apiserver.objects.meta.offloading import LARGE_BYTES, offload, yaml_weight
 from apiserver.objects.meta.overlay import overlay
-from apiserver.objects.meta.patches import PatchError, json_patch, merge_patch
+from apiserver.objects.meta.patches import json_patch, merge_patch
 from apiserver.objects.meta.quantity import (
     canonical_quantity,
     format_quantity,

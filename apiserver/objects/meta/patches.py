@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from apiserver.errors import StatusError, bad_request, too_large
+from apiserver.errors import PatchError, StatusError, bad_request, too_large
 from apiserver.objects.meta.codec import JSON_NAMES, deep_copy, encode, parse_json, sorted_json
 
 MAX_OPERATIONS = 10_000  # kube-apiserver's maxJSONPatchOperations
@@ -35,14 +35,6 @@ def merge_patch(target: Any, patch: Any) -> Any:
         else:
             merged[key] = merge_patch(merged.get(key), value)
     return merged
-
-
-class PatchError(StatusError):
-    """A JSON Patch cannot be applied, because of this operation."""
-
-    def __init__(self, operation: dict[str, Any]) -> None:
-        super().__init__(422, "Invalid", "the server rejected our request due to an error in our request", {})
-        self.operation = operation
 
 
 class _OperationError(Exception):

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from apiserver.errors import StatusError
+from apiserver.errors import PatchError, StatusError
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Object, PatchError, deep_copy, json_patch, overlay
+from apiserver.objects.meta import Object, deep_copy, json_patch, overlay
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
 from apiserver.server.admission.matching import MatchConditionError, objects_in, within_limits
 from apiserver.server.admission.mutating import Reinvocation, replace, run_reinvocable

@@ -9,9 +9,9 @@ import base64
 import binascii
 from typing import Any, NamedTuple
 
-from apiserver.errors import StatusError, internal_error
+from apiserver.errors import PatchError, StatusError, internal_error
 from apiserver.objects.kinds import Resource, scale_of
-from apiserver.objects.meta import Object, PatchError, json_patch, parse_json, split_api_version
+from apiserver.objects.meta import Object, json_patch, parse_json, split_api_version
 from apiserver.server.admission.chain import CONNECT, Attributes
 
 GROUP, KIND = "admission.k8s.io", "AdmissionReview"

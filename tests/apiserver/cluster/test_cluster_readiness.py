@@ -102,7 +102,7 @@ def test_a_changed_workload_is_not_ready_before_its_rollout_is_finished(kube: Lo
     kube.advance(seconds=5)
     assert kube.why() == ""
     with kube.fail(503, resource="pods", user_agent=CONTROLLERS):  # no pod is replaced
-        with kube.fail(503, resource=f"{kind.lower()}s", user_agent=CONTROLLERS):
+        with kube.fail(503, resource=f"{kind.lower()}s/status", user_agent=CONTROLLERS):
             kube.apply(workload(kind, "nginx:2"))
             assert "its status is stale" in kube.why()
         kube.advance(seconds=60)

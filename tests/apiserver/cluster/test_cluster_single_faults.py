@@ -314,6 +314,35 @@ def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster:
     runner.run(check())
 
 
+@pytest.mark.parametrize("code", [404, 409])
+def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
+    runner: asyncio.Runner, cluster: AsyncLocalCluster, code: int
+):
+    async def check() -> None:
+        await cluster.reset()
+        faults = cluster.fault_injector.faults
+        with faults.fail(code, user_agent="kubelet", resource="pods/status"):
+            await World(cluster).apply(DEPLOYMENT)
+            await cluster.clock.advance(5)
+        await cluster.clock.advance(RECOVERY_S)
+        assert running(3)(await cluster.objects.list("pods"))
+
+        with faults.fail(code, user_agent="kubelet"):  # Leases and the status of nodes too
+            await cluster.clock.advance(120)
+        await cluster.clock.advance(RECOVERY_S)
+        pods = await cluster.objects.list("pods")
+        assert running(3)(pods)
+
+        deleted = pods[0]["metadata"]
+        with faults.fail(code, user_agent="kubelet", resource="pods"):
+            await World(cluster).delete("pods", deleted["name"])
+            await cluster.clock.advance(5)
+        await cluster.clock.advance(RECOVERY_S)
+        assert deleted["uid"] not in {pod["metadata"]["uid"] for pod in await cluster.objects.list("pods")}
+
+    runner.run(check())
+
+
 def test_controllers_resume_soon_however_long_their_backoff_has_grown(
     runner: asyncio.Runner, cluster: AsyncLocalCluster
 ):

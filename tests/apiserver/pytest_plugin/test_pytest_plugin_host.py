@@ -93,7 +93,7 @@ def test_kube(kube):
     assert f"the package apiserver of kvcluster, but {project}/apiserver/__init__.py hides it" in report
 
 
-def test_pytest_rewrites_none_of_our_modules(project: Path):
+def test_pytest_rewrites_only_the_plugin(project: Path):
     """It would rewrite hundreds for the first test of each new environment, because an installed package has a plugin."""
     suite = """
 import gc, sys
@@ -102,7 +102,8 @@ def test_modules(kube):
     kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}})
     ours = [module for name, module in sys.modules.items() if name.startswith(("apiserver", "kvcluster"))]
     assert len(ours) > 100
-    assert not [module for module in ours if "Rewriting" in type(module.__loader__).__name__]
+    rewritten = {module.__name__ for module in ours if "Rewriting" in type(module.__loader__).__name__}
+    assert rewritten <= {"kvcluster", "kvcluster.lazy", "kvcluster.pytest_plugin"}  # pytest loads these to find the plugin
     assert gc.get_freeze_count() == 0
 """
     report = run_pytest(project, suite)

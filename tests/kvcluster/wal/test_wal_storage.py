@@ -12,9 +12,9 @@ from unittest.mock import patch
 
 import pytest
 
-from kvcluster.errors import ConfigError
+from kvcluster.errors import ConfigError, DamagedLogError
 from kvcluster.raft import ConfState, Entry, HardState, LogStorage, Snapshot, build_entries
-from kvcluster.wal import SECTOR_BYTES, DamagedLogError, DirFiles, DiskStorage
+from kvcluster.wal import SECTOR_BYTES, DirFiles, DiskStorage
 
 VOTERS = (1, 2, 3)
 

@@ -11,7 +11,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 
-PROGRAM = """
+SCRIPT = """
 import sys
 from apiserver import LocalCluster
 from kvcluster import Cluster
@@ -43,14 +43,14 @@ def test_a_compiled_wheel_works_without_a_compiler(tmp_path: Path):
     if not wheels:
         pytest.skip("make fast has built no wheel")
     subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
-    programs = tmp_path / "venv/bin"
+    binaries = tmp_path / "venv/bin"
 
-    def run(program: str, *arguments: object) -> str:
-        command = [programs / program, *map(str, arguments)]
+    def run(binary: str, *arguments: object) -> str:
+        command = [binaries / binary, *map(str, arguments)]
         return subprocess.run(
-            command, cwd=tmp_path, env={"PATH": str(programs)}, check=True, stdout=-1, text=True
+            command, cwd=tmp_path, env={"PATH": str(binaries)}, check=True, stdout=-1, text=True
         ).stdout
 
     run("pip", "install", "--quiet", "--only-binary", ":all:", "-c", ROOT / "constraints.txt", *wheels)
     assert " compiled " in run("kvcluster", "--version")
-    run("python", "-c", PROGRAM, ROOT / "examples/web.yaml")
+    run("python", "-c", SCRIPT, ROOT / "examples/web.yaml")

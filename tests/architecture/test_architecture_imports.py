@@ -5,8 +5,10 @@ The tests look at the names of the loaded modules, not at the time. tests/kvclus
 
 from __future__ import annotations
 
+import ast
 import re
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -20,6 +22,13 @@ RARELY_NEEDED = {
     "apiserver.objects.meta.structural", "bcrypt", "cryptography", "grpc", "jwt", "kvcluster.bench", "kvcluster.sim",
     "prometheus_client", "re2", "rich", "typer", "uvloop", "yaml",
 }  # fmt: skip
+
+EXTRAS = (
+    "apiserver.dashboard", "apiserver.nodes.kubelet", "apiserver.nodes.proxy", "apiserver.nodes.devices",
+    "apiserver.nodes.runtimes.cri", "apiserver.nodes.runtimes.process", "apiserver.nodes.runtimes.node_network",
+    "apiserver.scheduler.devices",
+)  # fmt: skip
+"""Real nodes, devices and the dashboard."""
 
 START_A_CLUSTER = """
 import asyncio, sys
@@ -64,6 +73,7 @@ def test_a_cluster_does_not_load_rarely_needed_modules():
     found = list_modules(START_A_CLUSTER)
     assert "apiserver.server" in found
     assert not RARELY_NEEDED & found
+    assert not [name for name in found if name.startswith(EXTRAS)]
 
 
 def test_the_process_that_starts_containers_loads_few_modules():
@@ -103,3 +113,18 @@ def test_packages_offer_only_names_that_others_import():
         unused = sorted(name for name in offered if (own, name) not in used and text.count(name) == 1)
         wrong += [f"{path.relative_to(ROOT)}: nobody imports {name}" for name in unused]
     assert not wrong, "\n".join(wrong)
+
+
+def test_no_modules_import_each_other():
+    """Imports inside of functions count, too."""
+    files = [path for top in ("kvcluster", "apiserver") for path in sorted((ROOT / top).rglob("*.py"))]
+    names = {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
+    imports: dict[str, set[str]] = {name: set() for name in names}
+    for name, path in names.items():
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.ImportFrom):
+                found = {f"{node.module}.{alias.name}" for alias in node.names}
+                imports[name] |= {each if each in names else node.module or "" for each in found} & names.keys() - {
+                    name
+                }
+    TopologicalSorter(imports).prepare()  # raises CycleError with the modules

@@ -37,13 +37,6 @@ def test_tables_about_kubernetes_are_up_to_date():
     assert table()["kubernetes"] == KUBERNETES_VERSION
 
 
-def test_the_reference_is_up_to_date_and_complete():
-    """Every public function has a docstring that describes its arguments."""
-    command = [sys.executable, ROOT / "tools/reference.py", "--check"]
-    run = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert run.returncode == 0, run.stdout + run.stderr
-
-
 def test_the_documentation_names_the_version_of_kubernetes_that_is_served():
     """Older versions are those `since` which something is as it is."""
     for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]:

@@ -1,0 +1,93 @@
+site_name: kvcluster
+site_description: An etcd and a Kubernetes control plane in pure Python
+site_dir: build/site
+use_directory_urls: false
+
+theme:
+  name: material
+  font: false
+  features: [navigation.tabs, navigation.footer, search.highlight, content.code.copy]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+not_in_nav: /decisions/0*.md
+
+markdown_extensions:
+  - admonition
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      toc_depth: 3
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [.]
+          options:
+            extensions: [tools/docs_extension.py]
+            preload_modules: [kvcluster, apiserver]
+            docstring_options: {warn_missing_types: false, warn_unknown_params: false, returns_multiple_items: false}
+            docstring_section_style: list
+            filters: ["!^_", "^__init__$"]
+            inherited_members: true
+            merge_init_into_class: true
+            separate_signature: true
+            show_bases: false
+            show_if_no_docstring: true
+            show_signature_annotations: true
+            show_source: false
+            signature_crossrefs: true
+
+nav:
+  - Home: [index.md, installation.md, comparison.md]
+  - Tutorials: [testing.md, store.md, bench.md, teaching.md]
+  - How-to guides:
+      - faults.md
+      - custom-resources.md
+      - webhooks.md
+      - policies.md
+      - test-api.md
+      - try.md
+      - cluster.md
+      - watching.md
+      - client.md
+      - scheduler.md
+      - autoscaling.md
+      - access.md
+      - audit.md
+      - devices.md
+      - nodes.md
+      - real-machines.md
+      - fast.md
+      - adding-a-kind.md
+  - Reference:
+      - Python API:
+          - reference.md
+          - api/apiserver.md
+          - api/pytest.md
+          - api/client.md
+          - api/controllers.md
+          - api/scheduler.md
+          - api/kvcluster.md
+          - api/sync.md
+          - api/errors.md
+          - api/bench.md
+          - api/raft.md
+      - apiserver.md
+      - admission.md
+      - compatibility.md
+      - limits.md
+      - glossary.md
+      - releasing.md
+  - Explanation: [security.md, how-it-is-tested.md, decisions/index.md]

@@ -1,0 +1,81 @@
+"""Pure packages are deterministic: they do no I/O, read no clock, use no random numbers and never iterate over a set."""
+
+from __future__ import annotations
+
+import ast
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+
+PURE = {
+    "kvcluster/pb": {"google"},
+    "kvcluster/wire": {"hpack"},
+    "kvcluster/raft": set(),
+    "kvcluster/mvcc": {"sortedcontainers"},
+    "kvcluster/lease": {"sortedcontainers"},
+    "kvcluster/bolt": set(),
+    "kvcluster/auth": set(),
+    "kvcluster/watch": {"sortedcontainers"},
+    "kvcluster/apply": {"google"},
+    "kvcluster/member": {"google"},
+    "apiserver/objects/placement": set(),
+    "apiserver/scheduler/devices": set(),
+}
+"""The pure packages, and the third-party packages that each may import."""
+IMPURE = {"asyncio", "socket", "time", "random", "os", "threading", "logging", "select", "selectors", "subprocess",
+          "secrets", "datetime", "multiprocessing", "concurrent"}  # fmt: skip
+"""Modules of the standard library that do I/O, read clocks or return random numbers."""
+
+
+def _parse(package: str) -> Iterator[tuple[str, ast.Module]]:
+    paths = sorted((ROOT / package).rglob("*.py"))
+    assert paths
+    return ((str(path.relative_to(ROOT)), ast.parse(path.read_text())) for path in paths)
+
+
+def _imports(tree: ast.AST) -> Iterator[str]:
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield node.module or ""
+
+
+@pytest.mark.parametrize("package", PURE)
+def test_pure_packages_import_only_pure_modules(package: str):
+    allowed = (sys.stdlib_module_names - IMPURE) | PURE[package] | {"kvcluster", "apiserver"}
+    imports = [(path, name) for path, tree in _parse(package) for name in _imports(tree)]
+    assert not [(path, name) for path, name in imports if name.partition(".")[0] not in allowed]
+
+
+def _loops_over_sets(tree: ast.AST) -> Iterator[int]:
+    """The lines with loops over sets, as far as the code shows that they are sets."""
+
+    def is_set(node: ast.expr) -> bool:
+        is_call = (
+            isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in ("set", "frozenset")
+        )
+        return is_call or isinstance(node, ast.Set | ast.SetComp) or (isinstance(node, ast.Name) and node.id in names)
+
+    names = {
+        target.id
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Assign) and isinstance(node.value, ast.Set | ast.SetComp)
+        for target in node.targets
+        if isinstance(target, ast.Name)
+    }
+    for node in ast.walk(tree):
+        if isinstance(node, ast.For) and is_set(node.iter):
+            yield node.lineno
+        elif isinstance(node, ast.ListComp | ast.GeneratorExp | ast.DictComp):
+            yield from (node.lineno for generator in node.generators if is_set(generator.iter))
+
+
+@pytest.mark.parametrize("package", PURE)
+def test_pure_packages_do_not_iterate_over_sets(package: str):
+    """The order of a set of bytes depends on PYTHONHASHSEED, so the same inputs could give other outputs."""
+    assert not [f"{path}:{line}" for path, tree in _parse(package) for line in _loops_over_sets(tree)]

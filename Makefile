@@ -63,7 +63,7 @@ test-fast: fast $(TEST_STAMP)  ## Run the tests on the compiled packages (ARGS='
 
 slow: $(TEST_STAMP) $(if $(ARGS),,test-fast)  ## Run what `make test` leaves out: more seeds, kubectl on every store, the compiled build
 	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver || true  # tests/machines needs them
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(ARGS)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(or $(ARGS),-n auto --dist worksteal)
 
 lint: $(TEST_STAMP) docs  ## Check style, types, layers, vocabulary, the public API and the documentation
 	$(BIN)/ruff check .
@@ -115,7 +115,7 @@ pictures: $(TEST_STAMP)  ## Make pictures of the page in build/dashboard: light,
 	cp build/dashboard/dashboard.gif docs/dashboard.gif
 
 docs: $(TEST_STAMP)  ## Build the documentation site in build/site; a broken link is an error
-	$(BIN)/mkdocs build --strict
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 
 fuzz: $(TEST_STAMP)  ## Attack both servers while another client works, then ten minutes of schemathesis (FOR=600)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.attacks

@@ -4,6 +4,7 @@
     def test_eviction(kube: LocalCluster): ...
 
 The fixtures are in kvcluster.pytest_plugin. Loading this module as a plugin also loads that one.
+It has no assertions: PYTEST_DONT_REWRITE.
 """
 
 from __future__ import annotations

@@ -23,9 +23,10 @@ import logging
 from collections.abc import Callable
 from typing import Protocol, TypedDict, Unpack
 
-from apiserver.client.client import INITIAL_EVENTS_END, Client, Named, Object, Objects, WatchStream
+from apiserver.client.client import INITIAL_EVENTS_END, Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.resources import resource_name
+from apiserver.client.responses import WatchStream
 from apiserver.client.timing import TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.timing.clock import backoff_s

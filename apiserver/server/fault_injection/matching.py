@@ -37,7 +37,7 @@ class Match(TypedDict, total=False):
     verb: Literal[Verb, "*", "delete*"]
     """get, list, watch, create, update, patch, delete or deletecollection."""
     resource: str
-    """NAME[.GROUP][/SUBRESOURCE], such as "pods", "deploy", "pods/status" or "sites.example.com"."""
+    """`NAME[.GROUP][/SUBRESOURCE]`, such as "pods", "deploy", "pods/status" or "sites.example.com"."""
     subresource: str
     """Another way to name a subresource, such as "status"."""
     namespace: str

@@ -428,7 +428,7 @@ class EmbeddedWatcher(Watcher):
     # -- internal ---------------------------------------------------------------------------------------------------
 
     def _resume(self) -> None:
-        """Called by the queue when it has room again."""
+        """Called by the queue when it can accept events again."""
         if self._subscription is not None and self._host is not None and self.member is not None:
             self.member.hub.resume(self._subscription)
             self._host.wake()

@@ -107,7 +107,7 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
 
 
 def _read(file: Path) -> dict[str, Any]:
-    import yaml  # here, because clients in the server's process read no file
+    import yaml  # lazy: in-process clients read no file
 
     keep_private(file)
     try:
@@ -222,5 +222,5 @@ def _trust(where: str, authority: bytes, cluster: dict[str, Any], server_name: s
 def _load_pair(context: ssl.SSLContext, where: str, certificate: bytes, key: bytes) -> None:
     try:
         load_certificate(context, certificate + b"\n" + key)
-    except OSError as error:  # ssl.SSLError is one
+    except OSError as error:  # includes ssl.SSLError
         raise KubeconfigError(f"{where}: client-certificate and client-key do not load: {error}") from error

@@ -37,7 +37,7 @@ def say(text: object = "", *, file: TextIO | None = None, end: str = "\n", flush
 
 def new_console(**options: Any) -> Any:
     """Returns a rich.console.Console that sanitizes its output and ignores markup. `options` go to its constructor."""
-    from rich.console import Console, ConsoleOptions, RenderableType  # here, because few commands print tables
+    from rich.console import Console, ConsoleOptions, RenderableType  # lazy: few commands print tables
     from rich.segment import Segment
 
     class CleanConsole(Console):

@@ -154,8 +154,9 @@ class MethodServer:
         self._rules.clear()  # restoring ends all rules
 
     def _find(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
-        """Returns the method at this path, and pops the pod selection arguments. Raises LookupError, listing the
-        methods.
+        """Returns the method at this path, and pops the pod selection arguments.
+
+        Raises LookupError, which lists the methods.
         """
         match path:
             case ["rules", id, name]:

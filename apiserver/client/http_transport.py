@@ -1,4 +1,7 @@
-"""The client's HTTP transport, built on aiohttp."""
+"""The client's HTTP transport, built on aiohttp.
+
+Upstream: client-go rest and transport.
+"""
 
 from __future__ import annotations
 

@@ -70,7 +70,7 @@ def _convert(value: Any) -> Any:
 
 
 def _files(directory: Path) -> list[Path]:
-    """In the order of their names, as `kubectl apply -f DIR` does."""
+    """Lists a directory's manifest files, sorted by name, as `kubectl apply -f DIR` does."""
     files = sorted(file for file in directory.iterdir() if file.suffix in MANIFEST_SUFFIXES and file.is_file())
     if not files:
         raise ManifestError(f"{directory}: the directory has no {', '.join(MANIFEST_SUFFIXES)} files")

@@ -46,7 +46,7 @@ class ObjectReceiver(Protocol):
     """Receives the objects of a reflector. Neither method may raise or block."""
 
     def replace(self, items: Objects, resource_version: str) -> None:
-        """All existing objects."""
+        """Receives the full list of existing objects."""
         ...
 
     def apply(self, event_type: str, obj: Object) -> None:

@@ -43,8 +43,9 @@ class LineStream(Protocol):
 
 
 class Transport(Protocol):
-    """Sends requests to a server. A path is percent-encoded and starts with "/". Query and headers are (name, value)
-    pairs.
+    """Sends requests to a server.
+
+    A path is percent-encoded and starts with "/". Query and headers are (name, value) pairs.
     """
 
     async def request(

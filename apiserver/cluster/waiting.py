@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 STALL_S = 60.0
 """How long to wait without progress before giving up. In total, thousands of nodes may take minutes."""
 SETTLED_S = 3.0
-"""How long no pod must be starting before the wait gives up. An unscheduled pod may be waiting for a volume."""
+"""The wait gives up after this long without a starting pod. An unscheduled pod may be waiting for a volume."""
 
 
 async def wait_for(

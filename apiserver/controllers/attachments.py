@@ -24,7 +24,7 @@ SHARED_MODES = {"ReadWriteMany", "ReadOnlyMany"}
 
 
 def _unique_name(source: Object) -> str:
-    """The name that a kubelet has for a volume."""
+    """The volume's unique name, as it appears in a node's status."""
     return f"kubernetes.io/csi/{source['driver']}^{source['volumeHandle']}"
 
 

@@ -51,8 +51,8 @@ class JobController(PodOwnerController):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
-        self._released: set[str] = set()  # uids of pods without finalizer whose informer still shows it
-        self._backoffs: dict[str, JobBackoff] = {}  # by the uids of Jobs
+        self._released: set[str] = set()  # UIDs of pods whose finalizer is removed, but still in the cache
+        self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
 
     def _delay_s(self, owner: Object) -> float:
         return 10 * batch_period_s(owner["spec"].get("parallelism") or 0)

@@ -58,7 +58,7 @@ class RootCaController(ObjectController):
 
 
 class ServiceAccountController(ObjectController):
-    """Creates the ServiceAccount, which pods without another one use. Keys are namespaces."""
+    """Creates the ServiceAccount "default", for pods that name no other. Keys are namespaces."""
 
     resource = "namespaces"
 

@@ -1,7 +1,9 @@
 """The node IPAM controller: allocates `spec.podCIDR` to nodes, which the CNI plugins of real machines need.
 
-Simulated nodes have theirs from the beginning, from the low end of the same range; so this controller begins at the high end.
+Simulated nodes register with a pod CIDR from the low end of the same range, so this controller allocates from the high end.
 Source of the sizes: the defaults of kube-controller-manager --allocate-node-cidrs.
+
+Upstream: pkg/controller/nodeipam.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ RANGE, NODE_BITS = IPv4Network("10.128.0.0/9"), 24
 
 
 class NodeIpamController(Controller):
-    """Keys are nodes."""
+    """Allocates pod CIDRs. The queue's keys are node names."""
 
     workers = 1
 

@@ -35,7 +35,7 @@ def is_active(pod: Object) -> bool:
 
 
 def is_terminating(pod: Object) -> bool:
-    """Being deleted, and not finished yet."""
+    """Whether the pod is being deleted and has not finished yet."""
     return is_deleting(pod) and not is_finished(pod)
 
 
@@ -63,7 +63,7 @@ def without_zeros(fields: Object) -> Object:
 
 
 def annotation_int(obj: Object, name: str) -> int:
-    """0 if the annotation is missing or not a number, as in Kubernetes."""
+    """The integer value of an annotation; 0 if it is missing or not a number, as in Kubernetes."""
     try:
         return int((obj["metadata"].get("annotations") or {}).get(name, 0))
     except ValueError:
@@ -96,7 +96,7 @@ def ready_since_s(pod: Object) -> float:
 
 
 def is_available(pod: Object, min_ready_s: int, now_s: float) -> bool:
-    """Ready for at least min_ready_s seconds."""
+    """Whether the pod has been ready for at least `min_ready_s` seconds."""
     return is_ready(pod) and (min_ready_s <= 0 or ready_since_s(pod) + min_ready_s <= now_s)
 
 

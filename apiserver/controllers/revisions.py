@@ -33,7 +33,7 @@ class RevisionHistory(NamedTuple):
 
 
 def in_order(revisions: Iterable[Object]) -> Objects:
-    """Oldest first."""
+    """Sorts revisions, oldest first."""
     return sorted(
         revisions,
         key=lambda r: (r.get("revision") or 0, r["metadata"].get("creationTimestamp") or "", r["metadata"]["name"]),

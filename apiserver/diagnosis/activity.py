@@ -45,7 +45,7 @@ class Activity(NamedTuple):
 
 
 def describe_change(change: ObjectChange) -> Activity | None:
-    """Returns None for an uninteresting change."""
+    """Describes a change. Returns None if it is not worth showing."""
     kind = change.kind
     old = change.old
     new = change.new

@@ -250,7 +250,7 @@ async def _read_recent(
 
 
 def _time_of(obj: Object) -> float:
-    """When the object changed last, as far as it tells."""
+    """The time of the object's last change, according to its own fields."""
     metadata = obj["metadata"]
     times = find_author(obj, "").get("time"), metadata.get("deletionTimestamp"), metadata.get("creationTimestamp")
     return parse_time(next(filter(None, times), "1970-01-01T00:00:00Z"))

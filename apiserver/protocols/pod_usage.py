@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 
 class ContainerUsage(NamedTuple):
-    """cpu_nanos: nanocores. memory_bytes: the working set."""
+    """A container's resource usage: `cpu_nanos` in nanocores, and the working set in `memory_bytes`."""
 
     cpu_nanos: int
     memory_bytes: int

@@ -1,4 +1,7 @@
-"""Parses a pod's inter-pod affinity and anti-affinity terms."""
+"""Parses a pod's inter-pod affinity and anti-affinity terms.
+
+Upstream: AffinityTerm in pkg/scheduler/framework.
+"""
 
 from __future__ import annotations
 

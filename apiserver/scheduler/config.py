@@ -23,6 +23,8 @@
 
 `plugins` may also name single extension points, such as `score: {disabled: [{name: ImageLocality}]}`. A plugin that is enabled
 for one point is used for all points that it implements. The fields in IGNORED_FIELDS are ignored; any other field is an error.
+
+Upstream: pkg/scheduler/apis/config.
 """
 
 from __future__ import annotations

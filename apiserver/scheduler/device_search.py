@@ -48,7 +48,7 @@ class DeviceSearch:
         self._needs_for(NOTHING)
 
     def sign(self) -> tuple[Hashable, ...]:
-        """Equal for pods that get devices on the same nodes."""
+        """A signature that is equal for pods that can get their devices on the same nodes."""
         selectors = [repr(found.get("nodeSelector")) for found in map(allocation_of, self.claims) if found is not None]
         needs, _ = self._needs_for(tuple(self._classes))
         return needs.key, self.left_over is None, *selectors

@@ -1,4 +1,7 @@
-"""Gracefully deletes preemption victims, with a DisruptionTarget condition and an Event."""
+"""Gracefully deletes preemption victims, with a DisruptionTarget condition and an Event.
+
+Upstream: pkg/scheduler/framework/preemption.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,8 @@
                         └── any rejection after reserve: unreserve, in reverse order
 
 extension_points.py declares each method. Source: Kubernetes' scheduling framework, KEP-624.
+
+Upstream: pkg/scheduler/framework.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """NodeInfo: a node, its pods (including assumed ones), and the sum of their requests.
 
 A NodeInfo in the cache never changes, so plugins may keep it: the cache replaces it with a changed copy.
+
+Upstream: NodeInfo in pkg/scheduler/framework.
 """
 
 from __future__ import annotations

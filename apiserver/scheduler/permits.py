@@ -1,4 +1,7 @@
-"""Waiting pods: those that a Permit plugin holds on their node until they are allowed or rejected."""
+"""Waiting pods: those that a Permit plugin holds on their node until they are allowed or rejected.
+
+Upstream: pkg/scheduler/framework/runtime/waiting_pods_map.go.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""PodInfo: the fields of a pod that the scheduler uses, parsed once."""
+"""PodInfo: the fields of a pod that the scheduler uses, parsed once.
+
+Upstream: PodInfo in pkg/scheduler/framework.
+"""
 
 from __future__ import annotations
 

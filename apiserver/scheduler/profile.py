@@ -2,6 +2,8 @@
 
 A third-party plugin is given as an object or a class; or as "package.module:Class" (or "…:Class=weight") on the command line or
 in the configuration, which may have `args` for the class.
+
+Upstream: pkg/scheduler/profile.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ def _kind(event: str) -> str:
 
 
 def _relevant(info: PodInfo) -> tuple[Any, ...]:
-    """What may change whether a pod fits."""
+    """The fields of a pod that can affect whether it fits."""
     return info.spec, info.labels, (info.pod.get("status") or {}).get("resourceClaimStatuses")
 
 

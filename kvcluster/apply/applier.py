@@ -5,6 +5,8 @@ This is the only place where entries change the replicated state. It does not re
 decoded, from a newer version or a malicious member, is rejected by all members alike.
 
 Payloads are the client's own request bytes. The member that proposed an entry has parsed them already, and passes the message on.
+
+Upstream: server/etcdserver/apply.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 An entry contains its user (ops.AUTHORIZED): the name, and the auth revision that the proposing member found. Permissions are
 checked when the entry is applied, not before, so every member decides with the same data.
+
+Upstream: server/etcdserver/apply.
 """
 
 from __future__ import annotations

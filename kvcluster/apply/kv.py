@@ -2,6 +2,8 @@
 
 Every change of the store is published to the watch hub in the same call, and the leases are updated: a put attaches its key to
 the given lease (0: to none), a delete detaches it. A rejected request changes nothing.
+
+Upstream: server/etcdserver/apply.
 """
 
 from __future__ import annotations
@@ -62,7 +64,10 @@ def follow_leases(state: State, events: Sequence[Event]) -> None:
 
 
 def apply_put(state: State, request: PutFields) -> Applied:
-    """Raises LeaseNotFoundError for an unknown lease, KeyNotFoundError for ignore_value or ignore_lease on a missing key."""
+    """Applies a put.
+
+    Raises LeaseNotFoundError for an unknown lease, KeyNotFoundError for ignore_value or ignore_lease on a missing key.
+    """
     key, value, lease, prev_kv, ignore_value, ignore_lease = request
     store = state.store
     if lease:
@@ -95,7 +100,10 @@ def apply_delete_range(state: State, request: pb.DeleteRangeRequest) -> Applied:
 
 
 def apply_compact(state: State, request: pb.CompactionRequest) -> Applied:
-    """Raises CompactedError, FutureRevisionError. Memory is freed later, in steps (Store.compact_step)."""
+    """Applies a compaction. Memory is freed later, incrementally (Store.compact_step).
+
+    Raises CompactedError or FutureRevisionError.
+    """
     state.store.compact(request.revision)
     return Applied(state.store.revision)
 

@@ -1,4 +1,7 @@
-"""Applies lease grants and revocations. The leader handles keep-alives without log entries (lease/lessor.py)."""
+"""Applies lease grants and revocations. The leader handles keep-alives without log entries (lease/lessor.py).
+
+Upstream: server/etcdserver/apply.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,8 @@ Order of the steps: keys at the revision → revision filters → sort → limit
 keys in the range, before filters and limit. Without filters and without a sort order the limit applies to the scan, as in etcd: a
 sort target alone then sorts only the first limit + 1 keys. Keys with equal values stay in ascending order, even in a descending
 sort.
+
+Upstream: server/etcdserver/txn.
 """
 
 from __future__ import annotations

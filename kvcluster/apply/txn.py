@@ -6,6 +6,8 @@
 
 So a rejected transaction changes nothing. The results of the compares are kept as a list, in the order in which the transactions
 are visited.
+
+Upstream: server/etcdserver/txn.
 """
 
 from __future__ import annotations

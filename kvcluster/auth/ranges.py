@@ -28,7 +28,7 @@ class KeyRanges:
     __slots__ = ("_begins", "_ends")
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
-        """ranges: (key, range_end) as in etcd's permissions. An inverted range contains nothing."""
+        """Merges (key, range_end) pairs, as in etcd's permissions. An inverted range contains nothing."""
         self._begins: list[bytes] = []
         self._ends: list[tuple[int, bytes]] = []
         for key, end in sorted((key, _end_of(key, range_end)) for key, range_end in ranges):

@@ -79,7 +79,9 @@ class User:
 
 
 class KeyPermission(NamedTuple):
-    """type: READ, WRITE or READWRITE. range_end: empty for one key, b"\\0" for every key from `key` on."""
+    """A permission on a key range.
+
+    type: READ, WRITE or READWRITE. range_end: empty for one key, b"\\0" for every key from `key` on."""
 
     type: int
     key: bytes
@@ -128,7 +130,7 @@ class AuthStore:
             callback()
 
     def disable(self) -> None:
-        """Also deletes all tokens."""
+        """Disables authentication, and deletes all tokens."""
         if self.is_enabled:
             self.is_enabled = False
             self.tokens.clear()
@@ -168,7 +170,7 @@ class AuthStore:
         self._invalidate_tokens(name)
 
     def change_password(self, name: str, password_hash: bytes) -> None:
-        """Also deletes the user's tokens. Raises UserNotFoundError."""
+        """Changes a user's password, and deletes the user's tokens. Raises UserNotFoundError."""
         user = self.user(name)
         user.password_hash = b"" if user.no_password else password_hash
         self._changed()

@@ -40,7 +40,7 @@ async def find_server_version(plan: Plan) -> str:
 
 
 async def _kubernetes_version(plan: Plan) -> str:
-    from kvcluster.bench.kube.api import Api  # here, because it needs aiohttp
+    from kvcluster.bench.kube.api import Api  # lazy: it needs aiohttp
 
     api = Api(plan)
     try:

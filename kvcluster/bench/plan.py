@@ -70,12 +70,12 @@ class Plan:
     key_space_size: int = 1000
     # Use the keys in order instead of at random.
     sequential_keys: bool = False
-    # Of reads: "l" (linearizable) or "s" (serializable).
+    # The consistency of reads: "l" (linearizable) or "s" (serializable).
     consistency: Consistency = "l"
     # Number of keys that a read of a prefix returns. 0: reads of single keys.
     range_keys: int = 0
     range_limit: int = 0
-    # Of transactions: "create" (new keys) or "cas" (compare and swap).
+    # The kind of transaction: "create" (new keys) or "cas" (compare and swap).
     mode: TxnMode = "create"
     # The fraction of reads in the workload "mixed", from 0 to 1.
     read_ratio: float = 0.5

@@ -2,6 +2,8 @@
 
 writer.py describes the pages. The first two are meta pages: the valid one with the higher transaction number counts. A small
 bucket has no pages of its own: its only page is inside the value of its element.
+
+Upstream: go.etcd.io/bbolt.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from kvcluster.bolt.writer import (
 MAX_DEPTH = 64
 PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 _DAMAGE = (StructError, IndexError, OverflowError)
-"""What reading beyond a page, or at an impossible offset, raises."""
+"""The exceptions that a read beyond a page, or at an invalid offset, raises."""
 
 
 class BoltError(ValueError):

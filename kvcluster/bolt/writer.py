@@ -5,6 +5,8 @@
 
 A page has PAGE_BYTES; a larger item overflows into the pages after it. There is no freelist, because no page is free;
 bbolt rebuilds the list if it is missing. Numbers are little endian.
+
+Upstream: go.etcd.io/bbolt.
 """
 
 from __future__ import annotations

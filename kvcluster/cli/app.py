@@ -19,7 +19,7 @@ app = typer.Typer(
 
 
 def _served() -> str:
-    from kvcluster.server import SERVER_VERSION  # here, because few commands need the server
+    from kvcluster.server import SERVER_VERSION  # lazy: few commands need the server
 
     return f"etcd {SERVER_VERSION}"
 

@@ -125,7 +125,7 @@ def up(
     --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
     """
 
-    from kvcluster.cli.status import show_status  # here, because few commands need the tables of rich
+    from kvcluster.cli.status import show_status  # lazy: few commands need the tables of rich
 
     async def command() -> int:
         try:
@@ -189,7 +189,7 @@ def status(
     LAG: committed log entries that a member has not applied yet.
     """
 
-    from kvcluster.cli.status import show_status, watch_status  # here, because few commands need the tables of rich
+    from kvcluster.cli.status import show_status, watch_status  # lazy: few commands need the tables of rich
 
     async def command() -> int:
         cluster = ProcessCluster.attach(state_dir)

@@ -6,6 +6,8 @@ client-transport-security:
   cert-file: server.crt
   key-file: server.key
   client-cert-auth: true
+
+Upstream: server/embed/config.go.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
     FLAGS     supported    default and help text; the default determines the type. Most are fields of ServerConfig
     IGNORED   accepted     without effect; clients cannot notice it
-    REJECTED   an error     with the reason, because users who set such a flag rely on it; accepted if it turns something off
+    REJECTED  an error     with the reason, because users who set such a flag rely on it; accepted if it turns something off
 
 A flag on the command line wins over its environment variable (ETCD_NAME for --name), which wins over the default. With
 --config-file only the file counts, as in etcd. No library parser knows Go's syntax, and importing one would slow the start.

@@ -25,7 +25,7 @@ class UsageError(ValueError):
 
 def _new_loop() -> asyncio.AbstractEventLoop:
     try:
-        import uvloop  # here, because not every command needs it
+        import uvloop  # lazy: not every command needs it
     except ImportError:  # Windows, whose default loop lacks `add_reader`
         return asyncio.SelectorEventLoop()
     return uvloop.new_event_loop()

@@ -1,4 +1,7 @@
-"""Implements `kvcluster serve`: runs one member until it gets a signal or its peers reject it."""
+"""Implements `kvcluster serve`: runs one member until it gets a signal or its peers reject it.
+
+Upstream: server/etcdmain.
+"""
 
 from __future__ import annotations
 

@@ -88,7 +88,7 @@ def add_version_flag(app: typer.Typer, served: Callable[[], str]) -> None:
 
     def show(is_wanted: bool) -> None:
         if is_wanted:
-            import platform  # here, because the imports would take a fifth of the time of --help
+            import platform  # lazy: the imports would take a fifth of the time of --help
 
             from kvcluster.version import build_version
 

@@ -11,6 +11,8 @@ lease itself expires, or its owner revokes it.
 
 A renewal is due after a third of the TTL (as in clientv3). A failed one is retried after a tenth of the TTL. The TTL counts from
 the START of the last successful renewal, because the server may have counted from there.
+
+Upstream: client/v3/lease.go.
 """
 
 from __future__ import annotations

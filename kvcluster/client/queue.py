@@ -48,12 +48,12 @@ class WatchQueue(Generic[T]):
 
     @property
     def is_full(self) -> bool:
-        """The limit was reached, and the reader has not yet made room."""
+        """Whether the limit was reached, and the reader has not drained the queue enough yet."""
         return self._is_full
 
     @property
     def is_over(self) -> bool:
-        """Failed or closed: `put` does nothing."""
+        """Whether the queue has failed or is closed, so that `put` does nothing."""
         return self._closed or self._error is not None
 
     def put(self, item: T, size_bytes: int) -> bool:

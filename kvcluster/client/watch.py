@@ -170,7 +170,7 @@ class _Stream:
         if response.events and not response.canceled:
             watcher = self.live.get(response.watch_id)
             if watcher is not None and not watcher.on_events(decode_events(response.events), len(payload)):
-                self.cancel(watcher)  # until the reader has made room: the queue then calls `enroll`
+                self.cancel(watcher)  # until the reader drains the queue, which then calls `enroll`
         elif response.created:
             self._on_created(response)
         elif response.canceled:

@@ -60,7 +60,7 @@ def read_member_specs(data_dir: Path) -> list[MemberSpec]:
 
 
 def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
-    """The file is durable when this returns: without it, a cluster with data could not be started again."""
+    """Writes and syncs members.json. Without it, a cluster with data could not be restarted."""
     with open_private_file(data_dir / MEMBERS) as file:
         file.write(json.dumps([spec._asdict() for spec in specs]).encode() + b"\n")
         file.flush()
@@ -69,7 +69,7 @@ def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
 
 def find_members(data_dir: Path) -> dict[str, str]:
     """The members that have a directory, by name, and the peer URLs that the others know."""
-    from kvcluster.server import find_peer_url  # here, because few starts need it
+    from kvcluster.server import find_peer_url  # lazy: few starts need it
 
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
     return {name: url for name in names if (url := find_peer_url(dir_of(data_dir, name)))}

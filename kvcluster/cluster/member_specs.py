@@ -86,7 +86,7 @@ class MemberPlanner:
 
         Raises ClusterError for a directory with data, CorruptSnapshotError and OSError; then nothing is left.
         """
-        from kvcluster.server import check_hash, restore_snapshot  # here, because few starts need it
+        from kvcluster.server import check_hash, restore_snapshot  # lazy: few starts need it
 
         assert self.data_dir is not None
         if any(self.data_dir.iterdir()):
@@ -182,8 +182,9 @@ class MemberPlanner:
         return [self._url("http", port) for port in self._find_ports([0] * count)]
 
     async def wait_free(self, specs: Sequence[MemberSpec]) -> None:
-        """Raises ClusterError if a port of these members is in use, because that process would be mistaken for the
-        member.
+        """Waits until the ports of these members are free.
+
+        Raises ClusterError if one stays in use, because its process would be mistaken for the member.
         """
         urls = [urlsplit(url) for spec in specs for url in (*spec.client_urls, spec.peer_url)]
         hint = f"the cluster in {self.data_dir} needs it. Is it running already?"
@@ -203,7 +204,7 @@ class MemberPlanner:
         return [self._find_port([port] if port else islice(others, 100), hint) for port in wanted]
 
     def _find_port(self, ports: Iterable[int], hint: str) -> int:
-        """The first free one. Raises ClusterError for the last if there is none."""
+        """Returns the first free port. If there is none, raises ClusterError for the last one."""
         for port in ports:
             try:
                 listen_tcp(self._host, port).close()

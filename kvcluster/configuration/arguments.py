@@ -69,7 +69,7 @@ def check_call(
     title = title or f"{function.__name__}()"
     for name in options:
         if name not in known:
-            from difflib import get_close_matches  # here, because few calls are wrong
+            from difflib import get_close_matches  # lazy: few calls are wrong
 
             near = get_close_matches(name, known, n=1)
             hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(known) or 'none'}"

@@ -37,7 +37,7 @@ MAX_TTL_S: Final = 9_000_000_000
 # If a lease that was listed as expired still exists after this time, it is listed again (etcd: leaseRevokeRetry).
 RETRY_S: Final = 3
 
-# With fewer dead entries the heap is not cleaned up.
+# The minimum number of stale entries before the heap is cleaned up.
 _DEAD_ENTRIES_MIN: Final = 64
 
 

@@ -31,7 +31,7 @@ LeaseRecord = tuple[int, int, list[bytes]]
 
 
 def encode_snapshot(leases: Sequence[LeaseRecord]) -> bytes:
-    """leases: (id, ttl_s, keys) of each, in the order to write them."""
+    """Encodes leases, each given as (id, ttl_s, keys), in this order."""
     parts = [_COUNT.pack(len(leases))]
     for id, ttl_s, keys in leases:
         parts.append(_LEASE.pack(id, ttl_s, len(keys)))

@@ -61,7 +61,7 @@ class Leadership:
         return found is not None and found.match >= READY_SHARE * progress[self._config.id].match
 
     def do_others_lag(self) -> bool:
-        """Whether this member leads another one that waits for a snapshot or is receiving one."""
+        """Whether this member is the leader, and a follower is waiting for a snapshot or receiving one."""
         return any(
             progress.recent_active and progress.state != ProgressState.REPLICATE
             for id, progress in self._node.status().progress.items()

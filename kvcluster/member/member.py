@@ -8,7 +8,7 @@ the same order give the same outputs. Its driver (server/driver.py, embedded.py,
         storage: apply_snapshot, append, set_hard_state        # before anything is sent or applied
         send(ready.messages)                                   # may be lost
         member.advance(ready)                                  # applies committed entries and calls their `done`
-    while member.background(): pass                            # late watchers, compaction; in small steps
+    while member.background(): pass                            # unsynced watchers, compaction; in small steps
 
 Results come through `done` functions, each called exactly once: from `advance` (applied), `tick` (timed out) or `stop`, or at
 once (rejected; on the leader also lease requests). So code that retries a request in `done` must use a loop, not recursion. It
@@ -126,7 +126,7 @@ class Member:
         self.on_bug: Callable[[Exception], object] = _raise
         """Gets the exceptions of `done` functions and chores, and of a snapshot from the leader that cannot be read."""
         self.has_disk_space = True
-        """Set by the driver. False: new writes of clients must be rejected."""
+        """Set by the driver. If False, new client writes must be rejected."""
         self.disk_problem = ""
         """Set by the driver. Why nothing can be written to the log at present; "" if writing works."""
         self.now_tick = 0
@@ -167,7 +167,7 @@ class Member:
         self._revoker = self._new_revoker()
         self._known_leader = NO_MEMBER
         self._lost_leader = NO_MEMBER
-        """The leader that cannot be reached: what is sent to it now would be lost."""
+        """The ID of the leader while it is unreachable. Messages sent to it would be lost."""
         self._is_publishing = False
         self._rejected_tick = -1
         self._change_tick = 0
@@ -418,8 +418,8 @@ class Member:
                 try:
                     node.propose(taken)
                 except ProposalDropped:
-                    # Too much is uncommitted. It is tried again with the next input, or at the next tick; trying at once would
-                    # keep the driver busy for ever. In the end it times out.
+                    # The uncommitted log is too large. Retry with the next input or tick, until the proposal times out.
+                    # An immediate retry would be a busy loop.
                     self._proposals.queued = taken
                     self._rejected_tick = self.now_tick
             if self._proposals.queued_changes and self.now_tick >= self._change_tick and can_propose:
@@ -474,7 +474,7 @@ class Member:
             self._revoke_expired()
 
     def background(self) -> bool:
-        """Does a limited part of the background work: late watchers, freeing compacted history, sending and receiving snapshots,
+        """Does a bounded amount of background work: unsynced watchers, physical compaction, sending and receiving snapshots,
         dropping log entries, and `chores`. Returns whether there is more."""
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
@@ -508,7 +508,7 @@ class Member:
         self.leadership.stop(self._stopped)
         self.leader_requests.stop(self._stopped)
 
-    # ---- inside ----
+    # ---- internals ----
 
     def _respond(self, done: Callable[[Any], object], result: Any) -> None:
         try:
@@ -517,7 +517,7 @@ class Member:
             self._fail(done, result, error)
 
     def _fail(self, done: Callable[[Any], object], result: Any, error: Exception) -> None:
-        """`done(result)` has raised an exception."""
+        """Handles an exception that `done(result)` has raised."""
         self.on_bug(error)
         failure = InternalError(error)
         self._run(partial(done, Applied(self.store.revision, b"", failure) if isinstance(result, Applied) else failure))

@@ -6,6 +6,8 @@
 
 While a request is in flight, new reads wait for the next one, which will include everything written before it. If the leader
 changes, the reads in flight fail with "leader changed", and clients retry them.
+
+Upstream: linearizableReadLoop in server/etcdserver.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ class Reads:
         self._incarnation = incarnation
         self._waiting: list[tuple[Done, int]] = []
         self._asked: list[tuple[Done, int]] = []
-        """Those that share the request in flight, each with its deadline. _retry_tick: when to retry the request."""
+        """The reads that share the request in flight, each with its deadline. _retry_tick: when to retry the request."""
         self._retry_tick = 0
         self._context = b""
         self._held: list[tuple[int, list[tuple[Done, int]]]] = []

@@ -1,6 +1,8 @@
 """Snapshot restore: reads a bbolt file, written by etcd or by backup.py, as the state of a new cluster.
 
 Keys with their history, leases, users, roles and alarms are restored, as by etcdutl; the members are those of the new cluster.
+
+Upstream: etcdutl/snapshot.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class BackupInfo(NamedTuple):
 
 
 def describe_backup(file: bytes) -> BackupInfo:
-    """Reads all of the file. Raises CorruptSnapshotError."""
+    """Summarizes a snapshot file, which it reads completely. Raises CorruptSnapshotError."""
     store = _read(file, ()).store
     return BackupInfo(store.revision, store.range(b"\0", b"\0", count_only=True).count, len(file))
 
@@ -101,7 +103,7 @@ def _versions(reader: BoltReader) -> Iterator[KeyValue]:
 
 
 def _auth(reader: BoltReader) -> dict[str, object]:
-    """The value of AuthStore.to_json."""
+    """Reads the auth buckets, in the format of AuthStore.to_json."""
     settings = dict(reader.items(b"auth"))
     users = [pb.User.FromString(value) for _, value in reader.items(b"authUsers")]
     roles = [pb.Role.FromString(value) for _, value in reader.items(b"authRoles")]

@@ -18,7 +18,7 @@ MAX_CHECKED_BYTES: Final = 1 << 20
 
 
 class ChunkReader:
-    """`left_bytes`: unread bytes of the section; read only."""
+    """Reads bytes across chunks. `left_bytes` (read-only) is the number of unread bytes in the section."""
 
     __slots__ = ("left_bytes", "_chunks", "_chunk", "_at", "_checked_to", "_checksum")
 

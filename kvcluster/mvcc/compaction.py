@@ -13,6 +13,8 @@ A step is limited by the number of records it touches (a revision may have a mil
 freeing memory takes time too. Of a key it frees the versions within the revisions that it walks, and one before them.
 
 `Store.compact_step(budget)` calls it. Its progress is not visible to clients.
+
+Upstream: mvcc/kvstore_compaction.go.
 """
 
 from __future__ import annotations

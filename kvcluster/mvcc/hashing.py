@@ -2,6 +2,8 @@
 
 They depend on what is visible, not on how much of a compaction has been freed. The numbers differ from etcd's (a CRC-32C of its
 records on disk); clients only compare members with each other.
+
+Upstream: mvcc/hash.go.
 """
 
 from __future__ import annotations

@@ -18,6 +18,8 @@ memory than the cache saves.
 
 These are classes with __slots__: tuples could not fill the bytes in later, and frozen dataclasses take four times as long to
 create.
+
+Upstream: api/mvccpb.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@ store rejects other writes while a transaction is open.
 
 Events are in the order of the calls (etcd's "sub" revision). The caller validates the client's request before the first change
 (duplicate keys, leases, ignore_value).
+
+Upstream: mvcc/kvstore_txn.go.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class IncompatibleVersionError(ValueError):
 
 
 class Hello(NamedTuple):
-    """is_meeting: whether the sender's addresses follow, for a member that does not know it."""
+    """The handshake's greeting. With `is_meeting`, the sender's addresses follow, for a member that does not know it."""
 
     cluster_id: int
     sender: int

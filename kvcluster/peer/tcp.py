@@ -239,7 +239,7 @@ class TcpPeerTransport:
             link.heard()
 
     def trust(self, member_id: int) -> None:
-        """That member has accepted this one."""
+        """Records that the member has accepted this one."""
         self._has_proof = True
         self._doubted.pop(member_id, None)
 
@@ -535,7 +535,11 @@ class _Incoming(asyncio.Protocol):
         return self._is_welcome
 
     def _reject(self, text: str, *, is_final: bool = True, is_proved: bool = False) -> None:
-        """is_proved: send a proof; only if this is the member that was called, otherwise the proof could be misused."""
+        """Rejects the connection.
+
+        With `is_proved` it sends a proof. That is safe only if this is the member that was dialed; otherwise the proof
+        could be misused.
+        """
         log.warning("rejected a peer: %s", text)
         response = encode_rejection(self._owner.incarnation, text, is_final=is_final)
         self._write(

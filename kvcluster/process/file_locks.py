@@ -49,7 +49,7 @@ def acquire_lock_file(path: Path) -> Callable[[], None]:
 
 def _lock_with_sqlite(path: Path) -> Callable[[], None]:
     """An exclusive transaction holds the system's native lock. Unlike msvcrt, SQLite can be tested on every system."""
-    import sqlite3  # here, because systems with flock start faster without it
+    import sqlite3  # lazy: systems with flock start faster without it
 
     database = sqlite3.connect(path, timeout=0, isolation_level=None, check_same_thread=False)
     try:

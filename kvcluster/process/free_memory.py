@@ -22,7 +22,7 @@ STEP_BYTES: Final = 16 << 20
 def _find_trim() -> Callable[[int], int]:
     if sys.platform != "linux":
         return abs
-    import ctypes  # here, because servers start faster without it
+    import ctypes  # lazy: servers start faster without it
 
     trim: Callable[[int], int] = getattr(
         ctypes.CDLL(None), "malloc_trim", abs

@@ -31,11 +31,11 @@ less than half of this number, that server spends a tenth of its time on collect
 """
 
 MAX_YOUNG_EMBEDDED = 160_000
-"""How far that number rises while an embedded store grows. A whole cluster creates dozens of objects for each
+"""The highest young threshold while an embedded store grows. A whole cluster creates dozens of objects for each
 record, and would spend a twelfth of its time on collections that find nothing. The price: while 10,000 pods start, a
 few pauses of 0.1 to 0.2 s."""
 LITTLE_GARBAGE = 1000
-"""After a collection that frees more objects, the number is YOUNG again."""
+"""A collection that frees more objects than this resets the threshold to YOUNG."""
 
 MIDDLE = 0
 """Every other collection includes the middle generation, so it visits at most 2 * YOUNG objects."""
@@ -81,7 +81,7 @@ class GcTuner:
         gc.callbacks.append(self.on_collection)
 
     def stop(self) -> None:
-        """Safe to call twice, or without `start`."""
+        """Stops tuning. Safe to call twice, or without `start`."""
         if self not in _running:
             return
         _running.remove(self)

@@ -18,13 +18,17 @@ from kvcluster.process.paced_tls import PacedTls
 
 HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 BACKLOG = 1024
-"""How many connections may wait to be accepted; further ones are delayed or reset. Pass it to every function of asyncio that
-creates a server: each calls `listen` again, by default with 100."""
+"""The listen backlog. Connections beyond it are delayed or reset.
+
+Pass it to every asyncio function that creates a server: each calls `listen` again, by default with 100.
+"""
 UNSENT_BYTES = 128 * 1024
-"""How much the kernel takes for each connection beyond what the network can carry at the moment. Without this limit, clients that
-do not read can use up all the memory that the host has for TCP."""
+"""The limit of unsent bytes in the kernel per connection (TCP_NOTSENT_LOWAT).
+
+Without it, clients that do not read can use up the host's TCP memory.
+"""
 _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
-"""The socket option. Python from conda-forge does not know its name."""
+"""TCP_NOTSENT_LOWAT, which conda-forge's Python does not define."""
 
 
 def listen_tcp(host: str, port: int) -> socket.socket:

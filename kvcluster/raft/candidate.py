@@ -2,6 +2,8 @@
 
 A member that was disconnected first asks whether it could win, for the next term but without entering it. The others hear from
 their leader and reject, so the returning member does not disturb the group with a higher term.
+
+Upstream: campaign and stepCandidate in raft.go.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ The group begins with the voters in the first storage, or those of a snapshot. A
 A leader has at most one in progress, and each changes one member, so that any quorum of the old configuration overlaps
 any quorum of the new one. It takes effect when it is applied: the caller then calls `RawNode.apply_conf_change` with
 the new configuration.
+
+Upstream: the package confchange.
 """
 
 from __future__ import annotations

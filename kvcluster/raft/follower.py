@@ -1,6 +1,8 @@
 """The follower role: handles appends, heartbeats and snapshots, and tells the leader how far its log matches.
 
 A response is true only after the caller has persisted the Ready that contains it (rawnode.py).
+
+Upstream: stepFollower in raft.go.
 """
 
 from __future__ import annotations

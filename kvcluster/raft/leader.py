@@ -1,4 +1,7 @@
-"""The leader role: handles ticks and messages. Log replication is in replication.py, ReadIndex in reads.py."""
+"""The leader role: handles ticks and messages. Log replication is in replication.py, ReadIndex in reads.py.
+
+Upstream: stepLeader in raft.go.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,8 @@
 
 Conflicts between logs are resolved in follower.py and leader.py, and replication.py decides what is committed. Committed entries
 are never replaced; an append that tries to raises RuntimeError, because it means that one term had two leaders.
+
+Upstream: log.go.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 Appends are sent once per turn: whatever makes one possible (a proposal, an acknowledgement, a commit) sets `append_due`, and
 taking a Ready calls `flush`. So a turn with a hundred proposals and four acknowledgements sends one message per member, with
 entries and commit index.
+
+Upstream: sendAppend and maybeCommit in raft.go.
 """
 
 from __future__ import annotations

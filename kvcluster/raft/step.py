@@ -5,6 +5,8 @@ Rules about terms (Raft 5.1), with exceptions that keep a disconnected member fr
     votes are ignored while the leader's messages arrive (check quorum; Raft thesis 6.2).
   - A message with a lower term is ignored. Exception: a leader or pre-candidate of an old term gets a response; otherwise it
     could be stuck in a term that nobody responds to.
+
+Upstream: Step in raft.go.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ class ClusterService:
     # ---- the list ----
 
     def member_list(self, call: ServiceCall, request: pb.MemberListRequest) -> None:
-        """With `linearizable` set, waits for a read barrier first."""
+        """Lists the members. With `linearizable` set, it waits for a read barrier first."""
 
         def done(error: EtcdError | None) -> None:
             if error is None:

@@ -2,6 +2,8 @@
 
 In etcd, members then write the older storage format. Here the store is in memory, so the target is only stored and shown in
 Status.
+
+Upstream: Downgrade in v3rpc/maintenance.go, and server/etcdserver/version.
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ _VERSION: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})(?:\.([0-9]{1,18})(?:
 
 
 def check_target(text: str) -> str:
-    """ "3.5" → "3.5.0". Raises WrongDowngradeVersionFormatError, InvalidDowngradeTargetVersionError."""
+    """Normalizes a target version: "3.5" → "3.5.0".
+
+    Raises WrongDowngradeVersionFormatError or InvalidDowngradeTargetVersionError.
+    """
     match = _VERSION.fullmatch(text)
     if match is None:
         raise WrongDowngradeVersionFormatError
@@ -39,7 +44,7 @@ def check_target(text: str) -> str:
 
 
 class DowngradeHandler:
-    """Handler of the RPC."""
+    """Handles Maintenance.Downgrade."""
 
     __slots__ = ("_member",)
 

@@ -1,4 +1,7 @@
-"""Restricts a learner to the RPCs that etcd allows it: Status, serializable reads, snapshots and health checks."""
+"""Restricts a learner to the RPCs that etcd allows it: Status, serializable reads, snapshots and health checks.
+
+Upstream: v3rpc/interceptor.go.
+"""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ class Quota:
             member.raise_no_space()
 
     def is_exceeded_by(self, cost_bytes: int) -> bool:
-        """Whether there is no room for a write. Writes without cost always have room."""
+        """Whether a write would exceed the available space. Writes without cost never do."""
         member = self._member
         room = (self._limit_bytes or UNLIMITED_BYTES) - member.store.size_bytes
         if not cost_bytes or (cost_bytes < room and member.has_disk_space):
@@ -65,7 +65,7 @@ class Quota:
         return True
 
     def reject(self, call: ServiceCall, op: int, request: Any) -> None:
-        """Fails a call for which there is no room. Activates the alarm, which stops all writes, only if the user may write."""
+        """Fails a call for lack of space. Activates the alarm, which stops all writes, only if the user may write."""
 
         def reject() -> None:
             self._member.raise_no_space()

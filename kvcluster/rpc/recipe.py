@@ -5,7 +5,7 @@ operation of the member, whose callback resumes the coroutine. So no thread or e
 simulator. (etcd runs a client inside the server for this.)
 
     Session ──run──▶ step ──result──▶ step … ──▶ the call completes
-                       └──the call has ended──▶ CallOver is raised in the recipe
+                       └──the call has ended──▶ CallCancelled is raised in the recipe
 """
 
 from __future__ import annotations
@@ -175,7 +175,7 @@ class RecipeSession:
         self.call.when_cancelled(_nothing)
 
     def cancel(self) -> None:
-        """The call has ended: raises CallOver in the recipe."""
+        """The call has ended: raises CallCancelled in the recipe."""
         self._resume(None, CallCancelled())
 
     def tick(self) -> None:

@@ -3,6 +3,8 @@
     request ─▶ the member builds the file in the background ─▶ pieces, while the client's buffer has room ─▶ checksum ─▶ end
 
 The pieces have no header; each contains the number of remaining bytes and the storage version, as the file does.
+
+Upstream: v3rpc/maintenance.go.
 """
 
 from __future__ import annotations

@@ -214,7 +214,7 @@ class ServerWatchStream:
             watched.subscription = None  # breaks the reference cycle with its tag
 
     def _respond(self, response: pb.WatchResponse) -> None:
-        """Responds to a create or cancel request. These responses cannot wait for room, so their number is limited."""
+        """Responds to a create or cancel request. These responses bypass backpressure, so their number is limited."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
             self._unread_responses += 1
             if self._unread_responses > MAX_UNREAD_RESPONSES:
@@ -223,7 +223,7 @@ class ServerWatchStream:
         self._call.send(self._member.header(self._hub.revision), response.SerializeToString())
 
     def _progress(self) -> None:
-        """Responds only if every watcher is synced and there is room; clients retry the request."""
+        """Responds to a progress request, if every watcher is synced and the buffer is not full. Clients retry."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
             return
         subscriptions = [w.subscription for w in self._watched.values() if w.subscription is not None]
@@ -280,7 +280,7 @@ class ServerWatchStream:
         self._call.send(header, watched.id_bytes, parts[-1])
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
-        """The id stays reserved until the client cancels it."""
+        """Cancels a watcher whose revision was compacted. Its ID stays reserved until the client cancels it."""
         watched: StreamWatcher = subscription.tag
         watched.subscription = None
         canceled = pb.WatchResponse(watch_id=watched.id, canceled=True, compact_revision=compact_revision)

@@ -35,7 +35,7 @@ class ReloadingTls:
 
         `client_context`, from `build_peer_client_context`, gets reloaded certificates too.
         """
-        from kvcluster.process.private_dir import PrivateDir  # here, because servers start faster without it
+        from kvcluster.process.private_dir import PrivateDir  # lazy: servers start faster without it
 
         self._client_context = client_context
         self._own_dir = None if files.cert_file else PrivateDir()  # deleted when this object is freed

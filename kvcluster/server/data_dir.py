@@ -2,6 +2,8 @@
 
 first start     flags ──▶ configuration ──▶ an empty log, then member.json
 later starts    member.json ──▶ configuration; the flags --initial-… are ignored, as in etcd
+
+Upstream: server/storage/datadir.
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ class Driver:
         self.storage = storage
         self.peers = peers
         self.trusting_services: RpcServices | None = None
-        """For clients in this process; the first of them creates it."""
+        """Shared by the clients in this process. The first of them creates it."""
         self.leader_changes = 0
         self.health_successes = self.health_failures = 0
         """The number of successful and failed /health checks."""
@@ -84,12 +84,12 @@ class Driver:
         self._is_syncing = False
         """Whether a Ready is being written to the disk. The member gives no other one before `advance`."""
         self._durable: Ready | None = None
-        """That Ready, from when it is durable until the next turn."""
+        """The Ready that was being written, from when it is durable until the next turn."""
         self._known_leader = 0
         self._known_alarms: set[tuple[int, int]] = set()
         self._is_scheduled = False
         self.is_paused = False
-        """Changed by `pause` and `resume`."""
+        """Whether the member is paused. Only `pause` and `resume` change it."""
         self._trimmer = MemoryTrimmer()
         self._held: list[PeerMessage] = []
         """Messages that have arrived since the member was paused."""
@@ -159,8 +159,10 @@ class Driver:
             self.loop.call_soon(self._turn)
 
     def offload(self, work: Callable[[], Any], then: Callable[[Callable[[], Any]], object]) -> None:
-        """rpc's Offload: calls work() on a thread, then(result) in the event loop, and schedules a turn. result() returns what
-        work() has returned, or raises its exception."""
+        """Implements rpc's Offload: calls work() on a thread, then calls then(result) in the event loop.
+
+        result() returns the value of work(), or raises its exception. A turn is scheduled afterwards.
+        """
 
         def done(future: asyncio.Future[Any]) -> None:
             if self._is_running:

@@ -32,7 +32,7 @@ PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON on a thread, because that takes milliseconds."""
 _encoder = TransientThreadPool(1, "json")
-"""Only one thread, because each competes with the event loop for the GIL. Requests of lost clients leave the queue."""
+"""Only one thread, because each competes with the event loop for the GIL. A disconnect drops a queued request."""
 TOO_DEEP = "the body is nested too deeply"
 MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
 """Limit of one request of a stream, as JSON."""
@@ -319,7 +319,7 @@ class Gateway:
         return path.startswith(PREFIXES)
 
     async def handle(self, request: web.BaseRequest, headers: Mapping[str, str]) -> web.StreamResponse:
-        """headers: added to every response."""
+        """Handles a gateway request. `headers` are added to every response."""
         route = self._routes.get(request.path.split("/", 2)[2])
         if route is None:
             return plain(404, "Not Found")

@@ -1,4 +1,4 @@
-"""A call that queues its responses until a coroutine writes them (implements wire.ServiceCall).
+"""A gRPC call that queues its responses until a coroutine writes them (implements wire.ServiceCall).
 
 Used by the grpc.aio transport and the JSON gateway.
 """
@@ -53,7 +53,7 @@ class QueuedCall:
     # ---- for the coroutine that writes the responses ----
 
     def has_drained(self, size: int) -> bool:
-        """`size` bytes were written. Returns whether to tell the handler that there is room again."""
+        """Records that `size` bytes were written. Returns whether to tell the handler to resume sending."""
         self.buffered_bytes -= size
         if not self._is_slow or self.buffered_bytes >= LOW_WATER_BYTES:
             return False

@@ -115,7 +115,7 @@ class LeaseExpiry:
         return lease in self._seen.get(id, {})
 
     def see_response(self, operation: Operation, *, is_alive: bool, had_seen_end: bool) -> None:
-        """had_seen_end: what `has_seen_end` returned for the asked member before the call."""
+        """Checks a lease response. `had_seen_end` is the result of `has_seen_end` for that member before the call."""
         if is_alive and had_seen_end:
             raise Violation(f"a lease that has ended is reported as alive: {operation}")
         if not is_alive and not any(operation.lease in seen for seen in self._seen.values()):

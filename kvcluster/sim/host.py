@@ -36,7 +36,7 @@ EVERYTHING = b"\0"
 """As key and range_end: all keys."""
 
 MAX_TURNS = 10_000
-"""Limit of Readies, and of parts of background work, of one member in one step; more mean that it never comes to rest."""
+"""The limit of Readies and background steps per member and simulation step. More indicate a livelock."""
 
 
 class CrashPoint(IntEnum):
@@ -53,7 +53,7 @@ class _Crash(Exception):
 
 
 class SimulatedHost:
-    """The simulation calls `step` once per step, and `receive` for each arriving message."""
+    """A simulated host. The simulation calls `step` once per step, and `receive` for each arriving message."""
 
     def __init__(
         self,

@@ -45,7 +45,7 @@ class SimulationOptions:
     snapshot_entries: int = 40
     catch_up_entries: int = 10
     max_sync_steps: int = 0
-    """Syncs of a disk take 0 to this many steps, always as many on the same disk."""
+    """The maximum fsync latency, in steps. Each disk has a constant latency between 0 and this value."""
     network: NetworkOptions = field(default_factory=NetworkOptions)
     faults: FaultOptions = field(default_factory=FaultOptions)
     workload: WorkloadOptions = field(default_factory=WorkloadOptions)
@@ -75,7 +75,7 @@ class SimulationReport:
 
 
 class Simulation:
-    """One run. Implements the `Site` that faults act on, and the `Gate` through which clients call members."""
+    """One run. Implements `FaultTarget`, which faults act on, and `MemberAccess`, through which clients call members."""
 
     def __init__(
         self, seed: int, options: SimulationOptions | None = None, trace: Callable[[str], None] | None = None
@@ -239,8 +239,10 @@ class Simulation:
         raise Violation(f"{otherwise}, {self.options.calm_steps} steps after the last fault")
 
     def _stop_removed(self) -> None:
-        """Stops removed members that have not received their removal, as in a real cluster, where the others reject their
-        connections and give the reason."""
+        """Stops removed members that have not learned of their removal.
+
+        In a real cluster, their peers reject their connections and give the reason.
+        """
         for id, host in self.hosts.items():
             if id not in self._ids:
                 host.stop()

@@ -1,4 +1,4 @@
-"""The simulated clients: a few, each with one call at a time, on few keys, so that their calls conflict.
+"""The simulator's workload: a few sequential clients that contend for a small set of keys.
 
 A client calls the same member until a call fails. It waits for a response for a limited number of steps; after that the
 result is unknown, as after a lost connection: the call may still take effect, once. Every value that is put is unique
@@ -34,7 +34,12 @@ class MemberAccess(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class WorkloadOptions:
-    """call: probability that a client begins a call in a step. weights: how often each kind of call is chosen."""
+    """The options of the simulated clients.
+
+    Attributes:
+        call: The probability that a client begins a call in a step.
+        weights: How often each kind of call is chosen.
+    """
 
     clients: int = 5
     registers: int = 3
@@ -95,7 +100,7 @@ class SimulatedWorkload:
         return all(client.pending is None for client in self._clients)
 
     def step(self, now: int, call: float | None = None) -> list[str]:
-        """Gives up calls that took too long and begins new ones. Returns lines for the trace. call: None = as in the options."""
+        """Times out overdue calls and starts new ones. Returns trace lines. `call` overrides WorkloadOptions.call."""
         call = self._options.call if call is None else call
         lines = []
         for client in self._clients:

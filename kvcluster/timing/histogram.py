@@ -8,11 +8,11 @@ from itertools import accumulate
 from time import perf_counter
 
 DISK_LIMITS_S = tuple(0.001 * 2**number for number in range(14))
-"""1 ms to 8.192 s."""
+"""Bucket bounds from 1 ms to 8.192 s."""
 READ_LIMITS_S = tuple(0.0001 * 2**number for number in range(20))
-"""0.1 ms to 52 s."""
+"""Bucket bounds from 0.1 ms to 52 s."""
 NETWORK_LIMITS_S = READ_LIMITS_S[:16]
-"""0.1 ms to 3.3 s."""
+"""Bucket bounds from 0.1 ms to 3.3 s."""
 
 
 class Histogram:

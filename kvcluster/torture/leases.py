@@ -90,8 +90,10 @@ class LeaseHolder:
 
 
 def check_lease(key: bytes, ttl_s: int, renewed_s: float, deleted_s: float) -> None:
-    """deleted_s: when the key was deleted, or a member said that the lease has ended. Raises Violation if that was less than its
-    TTL after the last acknowledged renewal was sent."""
+    """Raises Violation if a lease expired less than its TTL after the last acknowledged renewal was sent.
+
+    `deleted_s` is when the key was deleted, or a member reported the lease as expired.
+    """
     early_s = renewed_s + ttl_s - deleted_s
     if early_s > 0:
         raise Violation(f"the lease of {key!r} with a TTL of {ttl_s} s ended {early_s * 1000:.1f} ms early")

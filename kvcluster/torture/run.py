@@ -67,7 +67,7 @@ async def torture(
 
 
 def _first(group: BaseExceptionGroup[Any]) -> BaseException:
-    """Some single exception of a nested group."""
+    """Returns one leaf exception of a nested exception group."""
     error: BaseException = group
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]

@@ -74,7 +74,7 @@ class Files(Protocol):
 
 def _keep_private(directory: Path) -> None:
     from kvcluster.process.private_dir import (
-        keep_private,  # here, because a member in memory starts faster without it
+        keep_private,  # lazy: a member in memory starts faster without it
     )
 
     keep_private(directory)

@@ -4,11 +4,13 @@
               body: payload, and zeros up to the next multiple of SECTOR_BYTES
 
 A frame is begun only when the one before it is durable. So only the last one can be incomplete after a crash: the file ends
-within it, or sectors of it were never written and contain zeros. Such a frame is cut off, because nothing in it was acknowledged.
+within it, or sectors of it were never written and contain zeros. This torn write was never acknowledged, and is truncated.
 Anything else that does not match its checksum is damage to acknowledged data, and an error.
 
 The checksum of the header includes the frame's position and the segment's number, so that no data that a client stored can look
 like a frame.
+
+Upstream: wal/encoder.go and wal/decoder.go, which use a different format.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ def encode_frame(payload: bytes, number: int, offset: int) -> bytes:
 def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tuple[list[bytes], int]:
     """Returns the payloads in segment `number`, and the size up to which it is complete.
 
-    name: of the file, for errors. is_last: whether it is the newest segment, whose last frame may be incomplete. Raises
+    name: the file name, for errors. is_last: whether it is the newest segment, whose last frame may be incomplete. Raises
     DamagedLogError.
     """
     payloads: list[bytes] = []

@@ -24,7 +24,7 @@ _ENTRIES = Struct("<BQI")
 
 
 class LogPosition(NamedTuple):
-    """An entry of the log; index 0: the log's beginning."""
+    """A position in the Raft log. Index 0 is the start of the log."""
 
     index: int  # type: ignore[assignment]  # raft's word; shadows tuple.index
     term: int

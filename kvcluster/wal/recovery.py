@@ -51,9 +51,9 @@ class Recovery:
     """
 
     def __init__(self, files: Files, names: Sequence[str], *, must_exist: bool) -> None:
-        """names: of all files. must_exist: whether a log was created here before.
+        """`names` lists all files. `must_exist` tells whether a log was created here before.
 
-        Raises DamagedLogError, ConfigError, OSError.
+        Raises DamagedLogError, ConfigError or OSError.
         """
         self._files = files
         self.hard_state = HardState()

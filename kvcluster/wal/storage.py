@@ -241,7 +241,7 @@ class DiskStorage:
             self._must(files.sync, name)
 
     def _note_synced(self) -> None:
-        """Everything in the log so far is durable."""
+        """Records that the whole log so far is durable."""
         text = synced_text(self._segments[-1][0], self._size_bytes)
         with suppress(OSError):  # an earlier position is right, too
             self._files.overwrite(SYNCED, text)

@@ -6,6 +6,8 @@
     while hub.catch_up(): ...
 
 Read hub.py first. The guarantees are etcd's (etcd.io/docs: "KV API guarantees", "Watch APIs").
+
+Upstream: mvcc/watchable_store.go.
 """
 
 from kvcluster.watch.hub import WatchHub

@@ -3,6 +3,8 @@
 A pure function of batches of events and of the watchers that wait for them. hub.py delivers the result and updates the watchers.
 
 Watchers of one group that wait for the same revision share one `Portion`, and so the same bytes.
+
+Upstream: syncWatchers in mvcc/watchable_store.go.
 """
 
 from __future__ import annotations

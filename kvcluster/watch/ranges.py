@@ -12,6 +12,8 @@ keys. Groups change far more rarely than events happen; etcd's interval tree mak
 
 Invariants (`check_invariants`): bounds are sorted and distinct; each is the end of at least one range; cover[i] contains the
 groups that include [bounds[i], bounds[i + 1]), in order of creation.
+
+Upstream: mvcc/watcher_group.go.
 """
 
 from __future__ import annotations

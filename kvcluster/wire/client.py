@@ -33,7 +33,9 @@ MAX_KEPT_BLOCKS: Final = 256
 
 
 class Outcome(NamedTuple):
-    """code: gRPC status. payload: the response, if a unary call succeeded. metadata: from the server's trailers."""
+    """The result of a call: its gRPC status `code`, the `payload` of a successful unary call, and the trailers'
+    `metadata`.
+    """
 
     code: int
     text: str
@@ -90,7 +92,7 @@ class ClientStream(Http2Stream):
             outbox.enqueue(self, b"".join((b"\x00", sum(map(len, chunks)).to_bytes(4, "big"), *chunks)))
 
     def half_close(self) -> None:
-        """Ends our side; responses can still arrive."""
+        """Half-closes the stream. Responses can still arrive."""
         if self._connection is not None:
             if self.id:
                 self._connection.http2.outbox.end(self)
@@ -98,7 +100,7 @@ class ClientStream(Http2Stream):
                 self.end = b""
 
     def cancel(self) -> None:
-        """Ends the call; on_end is not called."""
+        """Cancels the call, without calling on_end."""
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.drop(self)

@@ -493,7 +493,7 @@ class Http2:
             self._top_up(stream)
 
     def ping(self, payload: bytes) -> None:
-        """payload: eight bytes."""
+        """Sends a PING frame with a payload of eight bytes."""
         self.outbox.put(frame(frames.PING, 0, 0, payload))
 
     def go_away(self, text: str = "") -> None:

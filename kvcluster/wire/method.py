@@ -78,7 +78,7 @@ class ServiceCall(Protocol):
 
 @dataclass(frozen=True)
 class RpcMethod:
-    """kind: UNARY, SERVER_STREAM or BIDI."""
+    """A gRPC method. `kind` is UNARY, SERVER_STREAM or BIDI."""
 
     kind: int
     handler: Callable[..., Any]

@@ -3,13 +3,13 @@
     head, message, end ─▶ `output`                          if the windows allow it and the socket is writable
                        ─▶ the stream's queue ─▶ `output`    later: after a WINDOW_UPDATE, SETTINGS, or when the socket is writable
 
-Invariant: while the connection's window is open, the socket writable and there is room in `output`, every stream with queued data
+Invariant: while the connection's window is open, the socket writable and `output` is not full, every stream with queued data
 has an empty window of its own. So an event of one stream only releases data of that stream; events of the connection serve all
 streams in turn, one frame each.
 
 Only DATA is flow-controlled. HEADERS and control frames go to `output` at once; a stream's trailers wait for its queue.
 
-The peer may allow more than our memory can hold, so `output` takes at most MAX_OUTPUT_BYTES of DATA; `take` makes room for more.
+The peer may allow more than our memory can hold, so `output` takes at most MAX_OUTPUT_BYTES of DATA; `take` drains it.
 
 Messages that a stream sends in the same turn share DATA frames: a watch stream sends one for each of its many watchers, and every
 frame costs both sides time. A frame can grow until it is full or `take` is called. Its place in `output` is that of its first

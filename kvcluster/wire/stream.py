@@ -32,8 +32,7 @@ class CompressedMessage(Exception):
 
 
 class Http2Stream:
-    """send_window, receive_window: in bytes. `queue` contains data that flow control does not allow to be sent yet
-    (outbox.py)."""
+    """An HTTP/2 stream. Its windows are in bytes. `queue` holds data that flow control blocks (outbox.py)."""
 
     __slots__ = (
         "id",

@@ -21,11 +21,11 @@ RESOURCES = "/apis/metrics.k8s.io/v1beta1"
 CUSTOM = "/apis/custom.metrics.k8s.io"
 EXTERNAL = "/apis/external.metrics.k8s.io/v1beta1"
 _WINDOW_S = 60.0
-"""The window of metrics that do not name one."""
+"""The default window, for metrics that specify none."""
 
 
 class MetricsClient:
-    """Every method raises MetricError if the metric cannot be read."""
+    """Reads the metrics APIs. Every method raises MetricError if the metric cannot be read."""
 
     def __init__(self, client: Client) -> None:
         self._client = client

@@ -1,4 +1,7 @@
-"""The kubelet's device manager, which combines DRA drivers and device plugins."""
+"""The kubelet's device manager, which combines DRA drivers and device plugins.
+
+Upstream: pkg/kubelet/cm/dra and pkg/kubelet/cm/devicemanager.
+"""
 
 from __future__ import annotations
 

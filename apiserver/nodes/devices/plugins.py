@@ -195,7 +195,7 @@ class DevicePlugins:
             return
         mine: Allocated = {}
         self._pods[uid] = mine
-        # By resource: devices of init containers, which end before the next container starts.
+        # By resource: devices of init containers, which exit before the next container starts.
         free_again: dict[str, list[str]] = {}
         try:
             for container, name, count in needs:

@@ -125,7 +125,7 @@ class DriverSocket:
             await self._clock.routine.sleep(RECONNECT_S)
 
     def close(self) -> None:
-        """Ends the connection. Later calls fail."""
+        """Closes the connection. Later calls fail."""
         self._is_closed = True
         if self._channel is not None:
             self._channel.close()

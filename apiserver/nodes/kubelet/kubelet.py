@@ -5,6 +5,8 @@
                                       └─── RuntimeView ◄─────────┘
 
 After a restart, the kubelet continues with the pods that still run. Containers without a pod in the API are removed.
+
+Upstream: pkg/kubelet/kubelet.go.
 """
 
 from __future__ import annotations
@@ -100,7 +102,7 @@ class Kubelet:
                 port.close()
 
     def _build_server(self, check: Check | None = None) -> ConnectionServer:
-        from apiserver.nodes.kubelet.monitoring import Monitoring  # here, because aiohttp takes 0.2 s to load
+        from apiserver.nodes.kubelet.monitoring import Monitoring  # lazy: aiohttp takes 0.2 s to load
         from apiserver.nodes.kubelet.pod_access import RealPods
         from apiserver.nodes.streaming import KubeletServer
 

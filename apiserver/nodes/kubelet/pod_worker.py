@@ -4,6 +4,8 @@ ROOT/pods/UID/volumes/…                 volumes.py
 ROOT/pods/UID/etc-hosts                 mounted as /etc/hosts
 ROOT/pods/UID/containers/NAME/ATTEMPT   mounted as the container's terminationMessagePath
 ROOT/logs/NAMESPACE_NAME_UID/NAME/ATTEMPT.log
+
+Upstream: pkg/kubelet/pod_workers.go.
 """
 
 from __future__ import annotations

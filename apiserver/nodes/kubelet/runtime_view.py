@@ -1,6 +1,8 @@
 """Relists the runtime's sandboxes and containers after each change, like the kubelet's PLEG.
 
 One list serves all requests that arrived since the last one, so many pods that start together need few calls.
+
+Upstream: pkg/kubelet/pleg.
 """
 
 from __future__ import annotations

@@ -144,7 +144,7 @@ def _build_context(directory: Path, names: Sequence[str], authority: str) -> ssl
     """Builds the TLS context, with a new certificate for these names. Client certificates from `authority` are
     optional.
     """
-    from kvcluster.security.pki import make_self_signed, write_pair  # here, because it loads cryptography
+    from kvcluster.security.pki import make_self_signed, write_pair  # lazy: it loads cryptography
 
     directory.mkdir(mode=0o700, exist_ok=True)
     write_pair(directory, "kubelet", make_self_signed(names))

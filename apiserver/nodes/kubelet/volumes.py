@@ -4,6 +4,8 @@
 
 When an object changes, the files are updated. Tokens are renewed after 80 % of their lifetime, as in Kubernetes. PVCs
 resolve to their PersistentVolumes, of which the types hostPath and local are supported.
+
+Upstream: pkg/kubelet/volumemanager and pkg/volume.
 """
 
 from __future__ import annotations
@@ -129,7 +131,7 @@ class Volumes:
                     log.warning("volume %s of pod %s: %s", volume["name"], facts.pod["metadata"]["name"], error)
 
     def close(self) -> None:
-        """Ends the watches of objects and the renewal of tokens."""
+        """Stops the object watches and the token renewal."""
         self._sources.leave(self._uid)
         if self._renewal is not None:
             self._renewal.cancel()
@@ -201,8 +203,9 @@ class Volumes:
 
 
 def _share(files: Files, *, with_all: bool) -> Files:
-    """Makes the files readable for the pod's fsGroup. `with_all` makes them world-readable, if the group cannot own
-    them.
+    """Makes the files readable for the pod's fsGroup.
+
+    `with_all` makes them world-readable, if the group cannot own them.
     """
     added = 0o444 if with_all else 0o440
     return {name: file._replace(mode=file.mode | added) for name, file in files.items()}

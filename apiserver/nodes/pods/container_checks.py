@@ -21,8 +21,9 @@ _REFERENCE = re.compile(
 
 
 def reject_image(image: str) -> ActionFailure | None:
-    """Returns the pull failure for an invalid image reference, or None. A valid one is lower-case and has at most one
-    tag.
+    """Returns the pull failure for an invalid image reference, or None.
+
+    A valid reference is lower-case and has at most one tag.
     """
     if _REFERENCE.fullmatch(image):
         return None

@@ -1,4 +1,7 @@
-"""Probe scheduling and the counting of results against thresholds. No I/O."""
+"""Probe scheduling and the counting of results against thresholds. No I/O.
+
+Upstream: pkg/kubelet/prober.
+"""
 
 from __future__ import annotations
 

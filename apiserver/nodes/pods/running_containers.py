@@ -68,7 +68,7 @@ class RunningContainers:
         yield PodAction("stop", life.name, id, time_s=max(ending.by_s - now_s, MIN_GRACE_S))
 
     def probe(self, lives: Iterable[ContainerLife], *, is_ending: bool) -> Iterator[PodAction]:
-        """Starts the probes that are due. While a pod ends, only its readiness is probed."""
+        """Starts the probes that are due. While a pod terminates, only its readiness is probed."""
         for life in lives:
             if not life.is_running or life.current is None or life.post_start or life.kill_by_s is not None:
                 continue

@@ -1,4 +1,7 @@
-"""The contents of configMap, secret, downwardAPI and projected volumes, and the lookup of PVCs."""
+"""The contents of configMap, secret, downwardAPI and projected volumes, and the lookup of PVCs.
+
+Upstream: pkg/volume (configmap, secret, downwardapi, projected).
+"""
 
 from __future__ import annotations
 
@@ -60,7 +63,7 @@ class Sources:
         return informer.get(name, namespace)
 
     def leave(self, uid: str) -> None:
-        """Ends the watches that only this pod needs."""
+        """Stops the watches that only this pod needs."""
         for informer, users in list(self._users.items()):
             users.pop(uid, None)
             if not users:

@@ -8,6 +8,8 @@
     20.0.96.10.in-addr.arpa                     PTR: the name of the Service or pod with this address
 
 Source: Kubernetes DNS-Based Service Discovery 1.0.1. There are no IPv6 addresses: a query for AAAA gets no records.
+
+Upstream: the kubernetes plugin of CoreDNS.
 """
 
 from __future__ import annotations

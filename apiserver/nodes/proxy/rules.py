@@ -4,6 +4,8 @@
 
 The rules only apply to the first packet of a connection: the kernel tracks connections. So changed rules break no connection, and
 the number of Services does not matter. Each port of a Service has a chain, and only changed chains are written.
+
+Upstream: pkg/proxy/nftables.
 """
 
 from __future__ import annotations

@@ -23,8 +23,9 @@ class ClaimRejectedError(Exception):
 
 
 async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]]) -> AsyncIterator[tuple[str, Object]]:
-    """Yields each ResourceClaim with its name in the pod. `get` takes a name and a namespace. Raises
-    ClaimRejectedError.
+    """Yields each ResourceClaim with its name in the pod.
+
+    `get` takes a name and a namespace. Raises ClaimRejectedError.
     """
     extended = extended_resource_claim(pod)
     for wanted in [*pod_claims(pod), *([PodClaim("", extended, "")] if extended else [])]:

@@ -9,6 +9,8 @@ The runtime chooses ids. Times are seconds since the epoch; 0.0 means that the e
 are idempotent, and do nothing for an id that no longer exists; every other call raises RuntimeFailure for it.
 
 Source of the verbs and fields: Kubernetes' cri-api, runtime.v1.
+
+Upstream: k8s.io/cri-api.
 """
 
 from __future__ import annotations
@@ -253,13 +255,13 @@ class Attached(Protocol):
         """Writes to stdin, and waits under backpressure. Raises BrokenPipeError if the reader has closed it."""
 
     def close_stdin(self) -> None:
-        """Ends the input of the process."""
+        """Closes the stdin of the process."""
 
     def resize(self, columns: int, rows: int) -> None:
         """Changes the size of the terminal; does nothing without one."""
 
     async def wait(self) -> int:
-        """Waits for the end of the process and returns its exit code; 128 + the signal's number if one has killed it."""
+        """Waits for the process to exit. Returns its exit code, or 128 + the number of the signal that killed it."""
 
     async def close(self) -> None:
         """Kills the command if it still runs. After `attach` it only ends the streams, and the container keeps running."""
@@ -293,7 +295,7 @@ def full_name(name: str) -> str:
 
 
 def short_name(name: str) -> str:
-    """The last part of the name, without tag: "nginx" for "docker.io/library/nginx:1.27@sha256:…"."""
+    """The last path component of the name, without tag: "nginx" for "docker.io/library/nginx:1.27@sha256:…"."""
     return name.rpartition("/")[2].partition("@")[0].partition(":")[0]
 
 

@@ -146,7 +146,7 @@ class ContainerLogs:
 
 
 async def read_log(log: Log, query: LogQuery, lines: deque[LogLine]) -> AsyncIterator[bytes]:
-    """Yields the existing lines; with `follow`, also new ones until the container ends or limit_bytes are sent."""
+    """Yields the existing lines; with `follow`, also new ones until the container exits or limit_bytes are sent."""
     chosen = [line for line in lines if line.time_s >= query.since_s]
     if query.tail >= 0:
         chosen = chosen[len(chosen) - query.tail :] if query.tail < len(chosen) else chosen
@@ -164,7 +164,7 @@ async def read_log(log: Log, query: LogQuery, lines: deque[LogLine]) -> AsyncIte
         while log.total == seen and log.lines is source and not log.ended:
             await log.changed.wait()
         if log.lines is not source or log.total == seen:
-            return  # the container has ended or restarted, which ends the request
+            return  # the container has exited or restarted, which ends the request
         fresh = log.total - seen
         seen = log.total
         chosen = list(log.lines)[-fresh:]

@@ -184,7 +184,7 @@ def encode_status(status: Status) -> bytes:
 
 
 def encode_message(status: Status) -> bytes:
-    """For clients of the older protocols: only the text of an error."""
+    """Encodes a status for clients of the older protocols, which get only the error message."""
     return str(status.get("message", "")).encode()
 
 

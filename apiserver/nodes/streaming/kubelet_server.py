@@ -69,7 +69,7 @@ class KubeletServer:
         return self._web()
 
     async def stop(self) -> None:
-        """Ends all connections."""
+        """Closes all connections."""
         await self._web.shutdown(SHUTDOWN_S)
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:

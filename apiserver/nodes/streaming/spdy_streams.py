@@ -1,4 +1,7 @@
-"""The server side of a SPDY/3.1 session, which multiplexes streams over one connection."""
+"""The server side of a SPDY/3.1 session, which multiplexes streams over one connection.
+
+Upstream: github.com/moby/spdystream.
+"""
 
 from __future__ import annotations
 

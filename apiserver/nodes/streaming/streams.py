@@ -59,7 +59,7 @@ class Stream:
             await self._try_send(data, False)
 
     async def close(self) -> None:
-        """Ends the server's side. May be called twice."""
+        """Closes the server's side. Idempotent."""
         if not self._is_closed:
             self._is_closed = True
             await self._try_send(b"", True)

@@ -1,4 +1,7 @@
-"""authentication.k8s.io/v1: TokenReview and SelfSubjectReview, which identify a user and are never stored."""
+"""authentication.k8s.io/v1: TokenReview and SelfSubjectReview, which identify a user and are never stored.
+
+Upstream: pkg/registry/authentication.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""authorization.k8s.io/v1: access reviews and rules reviews, which check permissions and are never stored."""
+"""authorization.k8s.io/v1: access reviews and rules reviews, which check permissions and are never stored.
+
+Upstream: pkg/registry/authorization.
+"""
 
 from __future__ import annotations
 

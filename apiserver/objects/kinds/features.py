@@ -1,6 +1,8 @@
 """Drops the fields of feature gates that are disabled by default, so that nothing can depend on them.
 
 As in Kubernetes, an update keeps such a field if the stored object already uses it.
+
+Upstream: the dropDisabledFields functions of the REST strategies, and pkg/api/pod/util.go.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The versions v1 and v1beta1 have the same fields. In a real cluster an extension API server (metrics-server) serves them, so
 they are not in the built-in catalog.
+
+Upstream: k8s.io/metrics.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The scale subresource (autoscaling/v1 Scale): reads and sets the desired replicas of a workload."""
+"""The scale subresource (autoscaling/v1 Scale): reads and sets the desired replicas of a workload.
+
+Upstream: pkg/apis/autoscaling.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Validates label selectors and node selectors."""
+"""Validates label selectors and node selectors.
+
+Upstream: apimachinery/pkg/apis/meta/v1/validation, pkg/apis/core/validation.
+"""
 
 from __future__ import annotations
 
@@ -41,14 +44,14 @@ def node_selector(selector: Object, path: str) -> list[Cause]:
 
 
 def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
-    """any_value: whether values may be strings that are not valid label values."""
+    """Validates a NodeSelectorTerm. With `any_value`, values need not be valid label values."""
     for index, expression in enumerate(term.get("matchExpressions") or ()):
         yield from _expression(expression, f"{path}.matchExpressions[{index}]", ("Gt", "Lt"), any_value=any_value)
     yield from each(term.get("matchFields"), f"{path}.matchFields", _node_field)
 
 
 def _expression(expression: Object, path: str, comparisons: tuple[str, ...], *, any_value: bool = False) -> Causes:
-    """comparisons: allowed operators that compare with one number."""
+    """Validates a selector requirement. `comparisons` are the allowed operators that compare with one number."""
     operator, values = expression.get("operator", ""), expression.get("values") or ()
     if operator in ("In", "NotIn"):
         if not values:

@@ -2,6 +2,8 @@
 
 Users write the spec, controllers the status: a write of the object cannot change the status, and a write to /status can change
 only the status and, as in Kubernetes, some metadata.
+
+Upstream: apiserver/pkg/registry/rest.
 """
 
 from __future__ import annotations

@@ -134,7 +134,7 @@ def slashed(*fields: str, missing: str = "") -> Callable[[Object | None], str]:
 
 
 def container_columns(template: str = "spec.template", *, priority: int = 1) -> tuple[Cell, Cell]:
-    """template: the path of the pod template."""
+    """The columns for container names and images. `template` is the path of the pod template."""
     path, names = f"{template}.spec.containers", "Names of each container in the template."
     images = "Images referenced by each container in the template."
     return (

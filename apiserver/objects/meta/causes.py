@@ -66,7 +66,7 @@ def not_found_value(path: str, value: Any) -> Cause:
 
 
 def too_long(path: str, limit: int) -> Cause:
-    """limit: in bytes."""
+    """The field error for a value that is longer than `limit` bytes."""
     return Cause("FieldValueTooLong", f"Too long: may not be more than {limit} bytes", path)
 
 

@@ -10,6 +10,8 @@ contains `.`; other nodes only lead to members.
 The root is never a member, so `{}` at the root is the empty set. No function changes a set, so sets may share nodes. As in
 structured-merge-diff, a member does not include the fields below it; only `without_prefixes` and `within_prefixes` work on whole
 subtrees.
+
+Upstream: structured-merge-diff's package fieldpath.
 """
 
 from __future__ import annotations

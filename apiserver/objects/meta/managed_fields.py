@@ -90,7 +90,10 @@ class WriteContext(NamedTuple):
 
 
 def decode_managed(entries: Any, *, trusted: bool = False) -> Managed:
-    """trusted: the entries come from the store, so their fields are not checked. Raises ValueError for invalid entries."""
+    """Decodes managedFields entries. Raises ValueError for invalid ones.
+
+    `trusted` entries come from the store, so their fields are not checked.
+    """
     managed: Managed = {}
     for index, entry in enumerate(entries or ()):
         operation, api_version = entry.get("operation"), entry.get("apiVersion")

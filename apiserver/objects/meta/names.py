@@ -1,6 +1,8 @@
 """Validates names, labels and keys, and generates names.
 
 Each `check_*` function returns the errors of a value, with Kubernetes' messages (apimachinery util/validation).
+
+Upstream: apimachinery/pkg/util/validation, apiserver/pkg/storage/names.
 """
 
 from __future__ import annotations
@@ -118,7 +120,7 @@ _CACHED_CHARS = MAX_SUBDOMAIN + 1 + MAX_LABEL
 
 @lru_cache(maxsize=4096)
 def _is_qualified(value: str) -> bool:
-    """Cached, because many objects have the same keys."""
+    """Whether the value is a qualified name. It is cached, because many objects have the same keys."""
     prefix, _, name = value.rpartition("/")
     return bool(_QUALIFIED_WHOLE.fullmatch(value)) and len(prefix) <= MAX_SUBDOMAIN and len(name) <= MAX_LABEL
 

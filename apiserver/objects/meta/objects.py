@@ -1,6 +1,8 @@
 """Reads and sets fields of plain objects by a dotted path, and splits apiVersions.
 
 A path, such as "spec.nodeName", cannot contain keys with dots, such as labels.
+
+Upstream: apimachinery/pkg/apis/meta/v1/unstructured.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ Path = tuple[str, ...]
 
 
 def split_api_version(api_version: str) -> tuple[str, str]:
-    """("apps", "v1") for "apps/v1"; ("", "v1") for "v1", the core group. Raises BadRequest for more than one slash."""
+    """Splits "apps/v1" into ("apps", "v1"), and "v1" into ("", "v1"). Raises BadRequest for more than one slash."""
     group, slash, version = api_version.partition("/")
     if not slash:
         return "", group
@@ -32,7 +34,7 @@ def join_api_version(group: str, version: str) -> str:
 
 
 def parse_path(text: str) -> Path:
-    """("spec", "replicas") for ".spec.replicas" or "spec.replicas"."""
+    """Splits ".spec.replicas" or "spec.replicas" into ("spec", "replicas")."""
     return tuple(part for part in text.split(".") if part)
 
 

@@ -6,6 +6,8 @@
 
 Parsed selectors are hashable, so that watches with equal selectors can share work. Errors are BadRequest, with the messages of
 apimachinery's packages labels and fields.
+
+Upstream: apimachinery/pkg/labels and apimachinery/pkg/fields.
 """
 
 from __future__ import annotations
@@ -99,7 +101,7 @@ NOTHING = LabelSelector(is_nothing=True)
 
 
 def _is_in(value: str | None, values: tuple[str, ...]) -> bool:
-    """values: sorted. A selector can have thousands, and is matched with every object."""
+    """Binary search in the sorted `values`. A selector can have thousands, and is matched with every object."""
     if value is None or len(values) < MANY_VALUES:
         return value in values
     place = bisect_left(values, value)
@@ -272,7 +274,7 @@ class FieldSelector(NamedTuple):
         return not self.terms
 
     def matches(self, values: Mapping[str, str]) -> bool:
-        """values: the field values as strings; a missing one is the same as ""."""
+        """Whether the selector matches these field values. A missing field counts as ""."""
         return all((values.get(field, "") == value) is not negated for field, negated, value in self.terms)
 
     def find_exact(self, field: str) -> str | None:

@@ -9,6 +9,8 @@ DEDUCED     without a schema: maps are granular, all other values are leaves
 
 Some fields are always present, because they are not pointers in Kubernetes' Go types. No manager owns such a field, only the
 fields in it: `{"f:spec": {"f:x": {}}}`, without a `.` for the spec. Custom resources have no such fields.
+
+Upstream: structured-merge-diff's package schema.
 """
 
 from __future__ import annotations
@@ -120,7 +122,7 @@ def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
 
 
 def _shape(type_: Type, field: Field | None, shapes: _Known, *, is_custom: bool = False, root: bool = False) -> Shape:
-    """shapes: the known shapes besides the built-in ones. New shapes are added to it."""
+    """Builds the shape of a type. `shapes` has the known shapes besides the built-in ones, and gets the new ones."""
     said = field if field is not None else type_
     list_type, keys = said.list_type, said.list_map_keys
     identity = (id(type_), list_type, keys, is_custom, root)

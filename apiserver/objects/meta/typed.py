@@ -39,7 +39,7 @@ MAX_UNKNOWN = 100
 MAX_ITEMS = 10_000
 """Maximum number of structs in one list. No kind needs so many, and each step of a write takes time for each of them."""
 MAX_SCALARS = 20_000
-"""The same for strings, numbers and other items."""
+"""The corresponding limit for strings, numbers and other items."""
 
 _Path = tuple[Any, Any] | None
 """(path of the parent, name, key or index); None for the object itself. It is only rendered for errors."""
@@ -302,7 +302,7 @@ def _zero(type_: Type) -> Any:
 
 
 def _decode_plain(*classes: type) -> Callable[[Any, Type, _Path, Type, list[str]], Any]:
-    """For values that are canonical if they have one of these classes."""
+    """Builds a decoder for values that are already canonical if they have one of these classes."""
 
     def decode(value: Any, type_: Type, path: _Path, owner: Type, unknown: list[str]) -> Any:
         if type(value) not in classes:

@@ -143,7 +143,7 @@ class _Reader:
                 raise ValueError("expected a single document")
 
     def _add(self, value: Any, size: int, event: Any) -> None:
-        """size: the number of values in it."""
+        """Adds a parsed value, which contains `size` values."""
         if not self._open:
             self.result = value
             return

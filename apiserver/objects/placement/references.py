@@ -1,4 +1,7 @@
-"""The Secrets, ConfigMaps, PVCs and ServiceAccount that a pod references, and the Secrets of a volume."""
+"""The Secrets, ConfigMaps, PVCs and ServiceAccount that a pod references, and the Secrets of a volume.
+
+Upstream: pkg/api/v1/pod (VisitPodSecretNames, VisitPodConfigmapNames).
+"""
 
 from __future__ import annotations
 

@@ -49,8 +49,7 @@ def pod_requests(spec: Object, defaults: Resources | None = None) -> Resources:
 
 
 def sum_containers(spec: Object, resource_list_of: Callable[[Object], Mapping[str, Any]]) -> dict[str, Any]:
-    """The total of each resource over the containers of a pod. resource_list_of: returns the resources of one
-    container.
+    """Sums each resource over the containers of a pod. `resource_list_of` returns the resources of one container.
 
     Init containers run sequentially before the others, except for sidecars (restartPolicy Always), which keep running.
     So a pod needs containers + sidecars, or more if an init container and the sidecars before it need more.

@@ -3,6 +3,8 @@
 Typed Go clients use this format by default and do not fall back to JSON. Objects are plain dicts here, too. There are no
 generated classes: one table describes all messages, and the reader and writer of a message are built from it when they are
 first needed.
+
+Upstream: apimachinery/pkg/runtime/serializer/protobuf.
 """
 
 from __future__ import annotations

@@ -7,6 +7,8 @@ The loop itself reads scalars and single messages, which are nearly all fields; 
 
 Zero values of fields that Go always writes are left out, as in Go's JSON (`?` in the table). Unknown fields are skipped.
 Invalid bytes always raise ProtobufError, never another exception.
+
+Upstream: the generated Unmarshal methods in k8s.io/api (generated.pb.go).
 """
 
 from __future__ import annotations

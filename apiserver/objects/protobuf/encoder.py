@@ -7,6 +7,8 @@ allows that. Objects come from the store and are valid, so a value of a wrong ty
 
 Scalar fields mostly have one of a few values ("Always", 30, "TCP"). So each scalar field keeps the encoded bytes of the first
 values that it wrote, including the tag, and most of an object is looked up instead of encoded.
+
+Upstream: the generated Marshal methods in k8s.io/api (generated.pb.go).
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 envelope    the bytes `k8s\\0`, then a runtime.Unknown: {1: {1: apiVersion, 2: kind}, 2: message}
 list        the message {1: ListMeta, 2: message of each item}, in an envelope
 watch       for each event: its length in four bytes (big endian), then a WatchEvent {1: type, 2: {1: object in its envelope}}
+
+Upstream: apimachinery/pkg/runtime/serializer/protobuf.
 """
 
 from __future__ import annotations

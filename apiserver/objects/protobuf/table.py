@@ -23,7 +23,13 @@ import orjson
 
 
 class WireField(NamedTuple):
-    """name: in JSON. drops_zero: JSON leaves out a zero value. inline: JSON puts the type's fields into the outer object."""
+    """A field of a protobuf message.
+
+    Attributes:
+        name: The field's name in JSON.
+        drops_zero: Whether JSON omits a zero value (omitempty).
+        inline: Whether JSON puts the type's fields into the outer object.
+    """
 
     name: str
     number: int

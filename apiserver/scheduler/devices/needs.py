@@ -1,4 +1,7 @@
-"""Parses the device requests and constraints of a pod's unallocated ResourceClaims."""
+"""Parses the device requests and constraints of a pod's unallocated ResourceClaims.
+
+Upstream: k8s.io/dynamic-resource-allocation/structured.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The results of device allocation: a rejection, or the chosen devices and their `status.allocation`."""
+"""The results of device allocation: a rejection, or the chosen devices and their `status.allocation`.
+
+Upstream: k8s.io/dynamic-resource-allocation/structured.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ class DeviceChoice:
         return found
 
     def _chosen(self) -> list[DeviceRequest]:
-        """Of each request, the alternative that was chosen."""
+        """The chosen alternative (firstAvailable subrequest) of each request."""
         return list({pick.request: None for pick in self._picks})
 
 
@@ -108,7 +111,7 @@ def _is_named(request: DeviceRequest, names: list[str]) -> bool:
 
 
 def _node_selector(picks: Iterable[Pick], node_name: str) -> Object | None:
-    """Selects the nodes that reach all devices; None: every node does."""
+    """Selects the nodes that can access all picked devices. None if every node can."""
     term: Object = {}
     for pick in picks:
         spec = pick.device.slice["spec"]

@@ -1,4 +1,7 @@
-"""The built-in plugins, and the default profile with kube-scheduler's order and weights."""
+"""The built-in plugins, and the default profile with kube-scheduler's order and weights.
+
+Upstream: pkg/scheduler/framework/plugins.
+"""
 
 from __future__ import annotations
 

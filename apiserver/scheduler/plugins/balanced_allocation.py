@@ -4,6 +4,8 @@
 
 A pod without requests changes nothing, so its score is 0 on every node.
 Source of the formula: kube-scheduler 1.36; earlier ones rated only how even the use is with the pod.
+
+Upstream: pkg/scheduler/framework/plugins/noderesources.
 """
 
 from __future__ import annotations

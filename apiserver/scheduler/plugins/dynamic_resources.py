@@ -10,6 +10,8 @@
 
 Preemption does not help a pod that lacks devices. Source: Kubernetes, Dynamic Resource Allocation; the order and wording of the
 reasons are kube-scheduler's.
+
+Upstream: pkg/scheduler/framework/plugins/dynamicresources.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ the decision is made without it; otherwise the pod is retried later.
 
 Source: Kubernetes, KubeSchedulerConfiguration (Extender); the messages are those of k8s.io/kube-scheduler/extender/v1. The case
 of field names is ignored, as by Go's encoding/json.
+
+Upstream: pkg/scheduler/extender.go.
 """
 
 from __future__ import annotations

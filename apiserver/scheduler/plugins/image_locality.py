@@ -3,6 +3,8 @@
 The size of an image is multiplied by the share of nodes that have it, so that a single node with the image does not get all pods.
 
 Source: kube-scheduler's plugin of this name, with its limits.
+
+Upstream: pkg/scheduler/framework/plugins/imagelocality.
 """
 
 from __future__ import annotations

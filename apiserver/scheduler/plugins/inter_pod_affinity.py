@@ -8,6 +8,8 @@ For each equivalence class, matching pods and weights are summed up by domain. F
 a domain.
 
 Source: Kubernetes, Inter-pod affinity and anti-affinity; the order and wording of the reasons are kube-scheduler's.
+
+Upstream: pkg/scheduler/framework/plugins/interpodaffinity.
 """
 
 from __future__ import annotations
@@ -33,7 +35,10 @@ Sums = dict[tuple[str, str], int]
 
 
 class AffinityTracker:
-    """The group of a node: each topology key that it has as a label, and its domain; for kubernetes.io/hostname its sums."""
+    """Tracks affinity matches and weights per topology domain.
+
+    The group of a node consists of its domain for each topology key; for kubernetes.io/hostname, of its sums.
+    """
 
     filters = True
 
@@ -98,7 +103,7 @@ class AffinityTracker:
                     del sums[key, domain]
 
     def _effects(self, other: PodInfo, labels: Mapping[str, str]) -> Iterator[tuple[int, str, int]]:
-        """How another pod changes the sums of its domain: (kind of sum, topology key, amount). labels: of its node."""
+        """How another pod changes the sums of its domain: (kind of sum, topology key, amount). `labels` are its node's."""
         if self._required and all(self._matches(term, other) for term in self._required):
             for term in self._required:
                 yield AFFINITY, term.topology_key, 1
@@ -150,8 +155,9 @@ class AffinityTracker:
 
 
 class InterPodAffinity:
-    """`hard_pod_affinity_weight` is the score that an existing pod's required affinity term gives to pods that match
-    it.
+    """The InterPodAffinity plugin.
+
+    `hard_pod_affinity_weight` is the score that an existing pod's required affinity term gives to pods that match it.
     """
 
     name = "InterPodAffinity"
@@ -166,7 +172,7 @@ class InterPodAffinity:
         self._relabeled = 0
 
     def use(self, informers: InformerFactory) -> None:
-        """For the namespaceSelector of terms."""
+        """Watches namespaces, whose labels the namespaceSelector of a term needs."""
         informers.informer("namespaces").add_handler(on_change=self.set_namespace)
 
     def set_namespace(self, namespace: dict[str, Any]) -> None:

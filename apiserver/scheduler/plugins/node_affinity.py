@@ -2,6 +2,8 @@
 
 added_affinity: a nodeAffinity for all pods of the profile, in addition to their own.
 apiserver/objects/placement/nodes.py matches nodes and terms.
+
+Upstream: pkg/scheduler/framework/plugins/nodeaffinity.
 """
 
 from __future__ import annotations

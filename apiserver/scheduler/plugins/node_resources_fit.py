@@ -5,6 +5,8 @@
     RequestedToCapacityRatio  by a curve: [{utilization: 0, score: 0}, {utilization: 100, score: 10}] prefers full nodes
 
 Source: kube-scheduler's NodeResourcesFitArgs.
+
+Upstream: pkg/scheduler/framework/plugins/noderesources.
 """
 
 from __future__ import annotations

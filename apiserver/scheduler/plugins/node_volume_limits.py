@@ -1,4 +1,7 @@
-"""NodeVolumeLimits: filters out nodes that have reached a CSI driver's attach limit, as reported in the CSINode."""
+"""NodeVolumeLimits: filters out nodes that have reached a CSI driver's attach limit, as reported in the CSINode.
+
+Upstream: pkg/scheduler/framework/plugins/nodevolumelimits.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,8 @@ together with the pods of the same ReplicaSet, StatefulSet or ReplicationControl
 For each equivalence class, the matching pods are counted by domain. For the key kubernetes.io/hostname, every node is a domain.
 
 Source: Kubernetes, Pod Topology Spread Constraints; KEP-895, KEP-3022 (minDomains), KEP-3094 (inclusion policies).
+
+Upstream: pkg/scheduler/framework/plugins/podtopologyspread.
 """
 
 from __future__ import annotations

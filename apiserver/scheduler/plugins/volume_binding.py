@@ -11,6 +11,8 @@ apiserver/objects/placement/volumes.py matches PVCs and PVs. apiserver/controlle
 real kube-controller-manager does.
 
 Source: Kubernetes, Storage Classes (volume binding mode); the order and wording of the reasons are kube-scheduler's.
+
+Upstream: pkg/scheduler/framework/plugins/volumebinding.
 """
 
 from __future__ import annotations

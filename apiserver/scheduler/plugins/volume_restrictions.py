@@ -1,4 +1,7 @@
-"""VolumeRestrictions: rejects a second pod that uses a PVC with the access mode ReadWriteOncePod."""
+"""VolumeRestrictions: rejects a second pod that uses a PVC with the access mode ReadWriteOncePod.
+
+Upstream: pkg/scheduler/framework/plugins/volumerestrictions.
+"""
 
 from __future__ import annotations
 

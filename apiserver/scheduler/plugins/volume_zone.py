@@ -1,6 +1,8 @@
 """VolumeZone: filters out nodes outside the zone or region in a PersistentVolume's labels.
 
 Newer volumes have a node affinity instead (volume_binding.py).
+
+Upstream: pkg/scheduler/framework/plugins/volumezone.
 """
 
 from __future__ import annotations

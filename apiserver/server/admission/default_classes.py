@@ -1,4 +1,7 @@
-"""DefaultStorageClass and DefaultIngressClass admission plugins: set the default class of a PVC or an Ingress."""
+"""DefaultStorageClass and DefaultIngressClass admission plugins: set the default class of a PVC or an Ingress.
+
+Upstream: plugin/pkg/admission/storage/storageclass/setdefault and plugin/pkg/admission/network/defaultingressclass.
+"""
 
 from __future__ import annotations
 

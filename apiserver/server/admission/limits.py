@@ -24,7 +24,7 @@ async def _limits(attributes: Attributes) -> list[list[Object]]:
 
 
 def _containers(pod: Object) -> list[tuple[str, Object]]:
-    """Each container with "container" or "init container"."""
+    """The containers of a pod, each paired with the word "container" or "init container"."""
     return [(word, each) for field, word in _LISTS.items() for each in pod["spec"].get(field) or ()]
 
 

@@ -5,6 +5,8 @@
     certificatesigningrequests   to the signers for kubelets: only in the name of the node
 
 A role can grant further audiences and signers, with the verbs below. Source of the rules and messages: see `node_restriction`.
+
+Upstream: plugin/pkg/admission/noderestriction.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ def quoted(texts: Iterable[str]) -> str:
 
 
 def _named(word: str, names: list[str]) -> str:
-    """`container "a"` or `containers "a", "b"`."""
+    """Formats names for a message: `container "a"` or `containers "a", "b"`."""
     return f"{word}{'s' if len(names) > 1 else ''} {quoted(names)}"
 
 

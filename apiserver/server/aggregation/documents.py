@@ -22,7 +22,7 @@ class Extension(NamedTuple):
     priority: int
     # The entries of its APIResourceList; None if it cannot be read.
     resources: list[Object] | None = None
-    # Of its OpenAPI v3 document; "": there is none.
+    # The URL of its OpenAPI v3 document; "" if there is none.
     openapi_url: str = ""
     # Its OpenAPI v2 document.
     openapi: Object | None = None

@@ -23,7 +23,7 @@ GROUP = "networking.k8s.io"
 MANAGED_BY, MANAGER = "ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io"
 EPOCH = "1970-01-01T00:00:00Z"
 GRACE_S = 60
-"""`repair` deletes only older addresses: another server may be about to store the service of a new one."""
+"""The grace period before `repair` deletes an unused address: another server may be about to store its Service."""
 MAX_PROBES = 1 << 16
 """After this many addresses that are in use, a network counts as full."""
 

@@ -6,6 +6,8 @@ service are allocated by one write. Each write has a new uid, by which a server 
 with an error.
 
 Ports that a server allocated before it crashed stay allocated: a range has thousands of ports.
+
+Upstream: pkg/registry/core/service/portallocator.
 """
 
 from __future__ import annotations

@@ -56,6 +56,6 @@ def joining_objects(place: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
 
 
 def _config_map(namespace: str, name: str, key: str, value: Object) -> InitialObject:
-    """JSON is YAML, too."""
+    """Builds a ConfigMap with one key. The value is encoded as JSON, which is valid YAML."""
     obj = {"metadata": {"name": name, "namespace": namespace}, "data": {key: json.dumps(value, indent=2) + "\n"}}
     return InitialObject("", "configmaps", obj, merge)

@@ -1,4 +1,4 @@
-"""Batched renewal of node Leases: each changes as by its node's PUT request, but one transaction stores many.
+"""Batched renewal of node Leases: equivalent to one PUT per node, but many are stored in one transaction.
 
 Otherwise, 5,000 nodes that renew their Leases every ten seconds would keep half a core busy. Some Leases are skipped,
 and their holders must send a request: those that do not exist, have just changed or have other field managers, and all

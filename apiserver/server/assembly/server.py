@@ -118,7 +118,7 @@ class ApiServer:
 
     @property
     def url(self) -> str:
-        """Empty before `start`."""
+        """The server's URL. It is empty before `start`."""
         if self._url:
             # The caller is about to connect. Loading aiohttp takes 0.2 s, which may be longer than a client waits.
             from apiserver.server.http import HttpServer  # noqa: F401 - loaded early
@@ -251,7 +251,7 @@ class ApiServer:
         return credentials._replace(server_name=choose_server_name(self._identity.serving, host))
 
     def _build_tls(self, place: ServerNetwork) -> Any:
-        """None for plain HTTP."""
+        """Builds the TLS settings. Returns None for plain HTTP."""
         if not self._config.access.serves_tls:
             return None
         from apiserver.server.assembly.tls import ApiServerTls

@@ -38,7 +38,7 @@ CLUSTER_NAMES = (
 
 
 class ApiServerTls:
-    """The certificates and TLS settings of a server. context: for the socket."""
+    """The certificates and TLS settings of a server. `context` is the SSLContext of the listening socket."""
 
     def __init__(self, config: AccessConfig, host: str, service_address: str = "10.96.0.1") -> None:
         """`service_address` is the cluster IP of kubernetes.default.
@@ -103,7 +103,7 @@ class ApiServerTls:
             scratch = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             scratch.load_cert_chain(*self._files)  # raises if certificate and key do not match
             self.context.load_cert_chain(*self._files)
-        except OSError as error:  # ssl.SSLError is one
+        except OSError as error:  # includes ssl.SSLError
             return f"{self._files[0] if self._files else ''}: {error.strerror or error}"
         return ""
 

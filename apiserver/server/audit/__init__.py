@@ -5,6 +5,8 @@ auditor   logs the events of each request
 log_file  writes and rotates the file
 
 This package is loaded only with `--audit-log-path`.
+
+Upstream: apiserver/pkg/audit.
 """
 
 from apiserver.server.audit.auditor import Auditor

@@ -6,6 +6,8 @@
 
 An event has the fields of audit.k8s.io/v1. It contains the request's body from the level Request on. Only RequestResponse adds
 the response's body, and so the contents of Secrets that are read. Requests of the cluster's own components are logged too.
+
+Upstream: apiserver/pkg/endpoints/filters/audit.go.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 When the file would exceed `max_size_mb`, it is renamed to NAME-TIME.EXT, and a new one is begun. Old files above `max_backups` or
 `max_age_days` are deleted. If the disk is full, events are lost, and the server's log reports it once.
 Source of names and limits: kube-apiserver's --audit-log-* flags.
+
+Upstream: apiserver/plugin/pkg/audit/log.
 """
 
 from __future__ import annotations

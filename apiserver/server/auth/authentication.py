@@ -5,6 +5,8 @@
 Invalid tokens lead to 401; only requests without a token are anonymous. A server without access control (`is_open`: plain HTTP on
 a loopback address) treats everybody as UNSECURED_USER, even with an unknown token, but still checks service account tokens.
 Tokens are never logged.
+
+Upstream: pkg/kubeapiserver/authenticator.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Authorization types: request attributes, decisions, authorizers, and the errors for denied requests.
 
 As in kube-apiserver, <, > and & are escaped in these errors, because browsers may show them.
+
+Upstream: apiserver/pkg/authorization/authorizer.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ class ResolvedRules(NamedTuple):
 class Authorizer(NamedTuple):
     """Functions that decide what users may do.
 
-    allows: whether a request is allowed; called forevery request. decide: the same, with the reason.
+    allows: whether a request is allowed; called for every request. decide: the same, with the reason.
     rules: (user, namespace) → ResolvedRules.
     """
 

@@ -2,6 +2,8 @@
 
 bootstrap_policy.json contains them in a short form. When a server starts, `reconcile` adds what existing ones lack, and
 keeps additions by users. Objects with the annotation autoupdate: "false" are not changed.
+
+Upstream: plugin/pkg/auth/authorizer/rbac/bootstrappolicy.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ class BootstrapTokens:
         self._now_s = now_s
 
     async def find_user(self, token: str) -> User | None:
-        """None if this is no bootstrap token, or not a valid one."""
+        """Returns the user of a bootstrap token, or None if the token is not a valid bootstrap token."""
         parts = _TOKEN.fullmatch(token)
         if parts is None:
             return None

@@ -2,6 +2,8 @@
 
 The granted rules are split into single permissions (one verb, group, resource and name), which the user must have. Source:
 Kubernetes' documentation of privilege escalation prevention.
+
+Upstream: pkg/registry/rbac/validation (ConfirmNoEscalation).
 """
 
 from __future__ import annotations

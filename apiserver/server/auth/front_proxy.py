@@ -4,6 +4,8 @@ The proxy needs a certificate with an allowed name, issued directly by the proxi
 CA and of the clients' CA, so this module has to distinguish them: a client certificate is accepted only if the clients' CA has
 issued it directly. Other certificates, including those of intermediate CAs, are ignored. Repeated headers arrive as one value
 with newlines. Source: Kubernetes' documentation of the authenticating proxy.
+
+Upstream: apiserver/pkg/authentication/request/headerrequest.
 """
 
 from __future__ import annotations

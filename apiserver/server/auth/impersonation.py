@@ -7,6 +7,8 @@
     Impersonate-Extra-K  any number    userextras/K VALUE    (authentication.k8s.io)
 
 Repeated headers arrive as one value with newlines. Source: Kubernetes' documentation of user impersonation.
+
+Upstream: the impersonation filter in apiserver/pkg/endpoints/filters.
 """
 
 from __future__ import annotations

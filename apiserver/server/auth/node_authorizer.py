@@ -42,7 +42,7 @@ class NodeObjects:
         self._needed_by: dict[ObjectKey, ObjectKey] = {}  # the node of a pod, the claim of a volume
 
     def set(self, plural: str, namespace: str, name: str, obj: Object | None) -> None:
-        """Adds, updates or (None) deletes an object."""
+        """Adds or updates an object, or deletes it if `obj` is None."""
         key = (plural, namespace, name)
         if key in self._needed_by:
             self._needs[self._needed_by.pop(key)].discard(key)
@@ -80,7 +80,7 @@ class NodeObjects:
 
 
 class NodeAuthorizer:
-    """Decides what kubelets may do. rules: of the ClusterRole system:node."""
+    """Authorizes the requests of kubelets. `rules` are those of the ClusterRole system:node."""
 
     def __init__(self, objects: NodeObjects, rules: list[dict[str, list[str]]]) -> None:
         self._objects = objects
@@ -215,4 +215,8 @@ _CHECKS: Mapping[tuple[str, str], Callable[[str, AuthorizationRequest], str | No
     ("coordination.k8s.io", "leases"): _lease,
     ("certificates.k8s.io", "podcertificaterequests"): _pod_certificate,
 }
-"""By group and resource: why a node may not do this; "": it may; None: the rules of the role decide; _RELATED: see there."""
+"""The check for each group and resource.
+
+A check returns the reason for a denial, "" to allow, None to defer to the role's rules, or _RELATED to require that the
+node needs the object.
+"""

@@ -162,7 +162,7 @@ class RoleIndex:
     # ---- roles and bindings ----
 
     def set(self, plural: str, namespace: str, name: str, obj: Object | None) -> None:
-        """Adds, updates or (None) deletes an object."""
+        """Adds or updates an object, or deletes it if `obj` is None."""
         self._applied.clear()
         key = (plural, namespace, name)
         if plural in (ROLES, CLUSTER_ROLES):

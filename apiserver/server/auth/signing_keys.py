@@ -3,6 +3,8 @@
 One private key signs, and every public key verifies. Without key files, a key is generated for the first token and kept in
 memory. `cryptography` is imported only when a key is needed. Source of the formats: RFC 7517 (JWK), OpenID Connect Discovery,
 Kubernetes' service account issuer discovery.
+
+Upstream: pkg/serviceaccount.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
     kubectl get apiservices        v1.apps   Local   True
 
 The package aggregation handles APIServices of other servers.
+
+Upstream: kube-aggregator/pkg/controllers/autoregister.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The union authorizer of the configured authorization modes. The first mode that allows a request decides."""
+"""The union authorizer of the configured authorization modes. The first mode that allows a request decides.
+
+Upstream: apiserver/pkg/authorization/union.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ ALWAYS_DENY = Authorizer(
 
 
 def build_authorizer(modes: Sequence[str], registry: Registry) -> tuple[Authorizer, list[StoredIndex]]:
-    """Also returns the indexes that have to be started before the first decision."""
+    """Returns the union authorizer of the modes, and the indexes that must be started before the first decision."""
     if "AlwaysAllow" in modes:
         return ALWAYS_ALLOW, []
     indexes: list[StoredIndex] = []

@@ -1,4 +1,7 @@
-"""Authenticates and authorizes requests, and rejects cross-origin browser requests (CSRF, DNS rebinding)."""
+"""Authenticates and authorizes requests, and rejects cross-origin browser requests (CSRF, DNS rebinding).
+
+Upstream: apiserver/pkg/endpoints/filters.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 JSON and YAML are read strictly, and unknown and duplicate fields are reported; protobuf has no way to name unknown fields. Large
 bodies are decoded in a thread, so that other requests do not wait.
+
+Upstream: apiserver/pkg/endpoints/handlers.
 """
 
 from __future__ import annotations
@@ -307,7 +309,7 @@ _WHOLE_FLOAT = re.compile(rb"[:\[,]\s*-?[0-9]+(\.0+|[eE]\+?[0-9]+)\s*[,}\]]")
 
 
 def _with_integers(value: Any) -> Any:
-    """Numbers such as 3.0 are integers in strategic merge patches, but in no other body."""
+    """Converts numbers such as 3.0 to integers. Only strategic merge patches are treated so."""
     if isinstance(value, dict):
         return {name: _with_integers(each) for name, each in value.items()}
     if isinstance(value, list):

@@ -126,7 +126,7 @@ class HttpConnection(web.RequestHandler):
         try:
             stays_open = await exchange.send(await exchange.get_response())
         except asyncio.CancelledError:  # the client disconnected
-            return  # not raised again, because the task would keep it, and its traceback the response
+            return  # not re-raised: the task would retain the exception, and its traceback the response
         finally:
             self.end()
             if not stays_open:
@@ -142,7 +142,7 @@ class HttpConnection(web.RequestHandler):
         """Removes the completed request from the queue."""
         self._messages.popleft()
         parser = getattr(self, "_parser", None)
-        if parser is not None:  # aiohttp 3.14 limits the length of the queue, and counts
+        if parser is not None:  # aiohttp 3.14 counts queued requests, to limit the queue's length
             parser.message_consumed()
 
     def end(self) -> None:
@@ -172,7 +172,7 @@ class HttpConnection(web.RequestHandler):
 
 
 class _Sent(web.StreamResponse):
-    """Tells aiohttp that the response has been sent already. keeps_connection: for the next request."""
+    """Tells aiohttp that the response has already been sent. `keeps_connection` enables keep-alive."""
 
     def __init__(self, *, keeps_connection: bool) -> None:
         super().__init__()

@@ -36,7 +36,7 @@ async def open_converted_watch(
     query: Mapping[str, str],
     format: ResponseFormat,
 ) -> Response:
-    """See `open_watch`."""
+    """Like `open_watch`, for a version that needs a conversion webhook."""
     accepts, known = selection.accepts_view, []
     revision = asked_revision(query)
     if accepts is not None and revision and not parse_bool(query, "sendInitialEvents"):
@@ -121,7 +121,7 @@ def _restore(obj: Object) -> Stored:
 
 
 class ConvertedWatch:
-    """A BodyStream, see responses.py."""
+    """The response stream of a converted watch (a BodyStream, see responses.py)."""
 
     def __init__(self, source: BodyStream, translate: _Translator) -> None:
         self._source = source

@@ -7,6 +7,8 @@ Each `find_…` returns None for a path that it does not have.
     /openapi/v2  /openapi/v3
     /.well-known/openid-configuration     the issuer of tokens, and where its keys are
     /openid/v1/jwks                       the public keys
+
+Upstream: apiserver/pkg/endpoints/discovery and apiserver/pkg/server/healthz.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ VERSION = {
 
 
 def find_root(request: Request, catalog: Catalog) -> Response | None:
-    """/, the list of paths; and /version."""
+    """Serves / (the list of paths) and /version."""
     if request.path.rstrip("/") == "/version":
         return json_response(VERSION)
     if request.path != "/":
@@ -105,7 +107,7 @@ def _aggregated(request: Request, catalog: Catalog, format: ResponseFormat, *, c
 
 
 def find_document(request: Request, catalog: Catalog, address: str) -> Response | None:
-    """API discovery. Raises NotAcceptable."""
+    """Serves the API discovery documents. Raises NotAcceptable."""
     if request.method not in ("GET", "HEAD"):
         return None
     parts = [part for part in request.path.split("/") if part]
@@ -170,7 +172,7 @@ def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[]
 
 
 def openapi_v2_response(request: Request, document: OpenApiDocument) -> Response:
-    """In JSON or protobuf. Raises NotAcceptable."""
+    """Responds with the OpenAPI v2 document, in JSON or protobuf. Raises NotAcceptable."""
     media = _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE)
     body = document.body if media == JSON else _encode_openapi(document, encode_openapi_v2)
     etag = f'"{document.digest}"'

@@ -17,6 +17,8 @@ A level cannot take the seats of another one, and a flow, which is one client, g
 identified by their credentials. Only a server without authentication has to trust the User-Agent header.
 
 Source: kube-apiserver's max-in-flight filter, and the suggested FlowSchemas of API Priority and Fairness. Nothing is queued here.
+
+Upstream: apiserver/pkg/server/filters/maxinflight.go.
 """
 
 from __future__ import annotations

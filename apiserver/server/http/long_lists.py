@@ -5,6 +5,8 @@
 A chunk is encoded when the client has read the previous one. So a list of 100 MB takes little memory, other requests
 are served between its chunks, and nothing is encoded for a client that has disconnected. Clients that read the same
 list share its chunks until it changes.
+
+Upstream: the feature gates StreamingCollectionEncodingToJSON and StreamingCollectionEncodingToProtobuf.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ class _Outlet(Protocol):
 
 
 class LongList:
-    """A BodyStream, see responses.py. shared: caches the chunks, with `key`, for other readers of the same list."""
+    """A chunked list response (a BodyStream). `shared` caches the chunks under `key`, for other readers of the list."""
 
     def __init__(
         self, items: Sequence[Stored], encoding: Encoding, shared: SharedChunks | None = None, key: Hashable = None
@@ -81,7 +83,7 @@ class LongList:
 
 
 class CompressedList(LongList):
-    """The same with gzip, level 1, like kube-apiserver."""
+    """A LongList that is compressed with gzip at level 1, as in kube-apiserver."""
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         compressor = zlib.compressobj(1, zlib.DEFLATED, zlib.MAX_WBITS | 16)

@@ -3,6 +3,8 @@
 Built-in kinds are served and accepted as JSON, YAML and protobuf. Custom resources have no protobuf, except for their metadata.
 Tables are JSON or YAML. As in kube-apiserver, an Accept header is rejected with one of two messages: one for media types that
 are all unknown, and one for media types that cannot have the form that was asked for.
+
+Upstream: apiserver/pkg/endpoints/handlers/negotiation.
 """
 
 from __future__ import annotations
@@ -60,7 +62,7 @@ def _clauses(accept: str) -> list[_Clause]:
 def negotiate(
     accept: str, forms: tuple[str, ...] = (OBJECT,), *, is_custom: bool = False, is_watch: bool = False
 ) -> ResponseFormat:
-    """The first format of an Accept header that the server has. forms: those that it has here. Raises NotAcceptable."""
+    """Returns the best format of an Accept header among the `forms` that the endpoint supports. Raises NotAcceptable."""
     if not accept.strip():
         return ResponseFormat()
     clauses = _clauses(accept)

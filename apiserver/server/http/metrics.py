@@ -2,6 +2,8 @@
 
 Requests are counted when they are served (request_counts.py); everything else is measured when /metrics is read. Only then is
 this module loaded, because it needs prometheus_client.
+
+Upstream: apiserver/pkg/endpoints/metrics.
 """
 
 from __future__ import annotations

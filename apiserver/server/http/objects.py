@@ -1,7 +1,9 @@
-"""REST handlers for stored objects: get, list, watch, create, update, patch and delete, forevery resource.
+"""REST handlers for stored objects: get, list, watch, create, update, patch and delete, for every resource.
 
 A handler takes the target of the request and returns the response. Subresources that are a part of the object, such as status,
 have the same handlers.
+
+Upstream: apiserver/pkg/endpoints/handlers.
 """
 
 from __future__ import annotations

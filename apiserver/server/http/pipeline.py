@@ -7,6 +7,8 @@ and its response, and may respond in place of the server.
 
 The body of a request that is rejected is never read. A request that impersonates a user (Impersonate-* headers) is authorized as
 that user. `handle` raises nothing: every exception becomes a response.
+
+Upstream: DefaultBuildHandlerChain in apiserver/pkg/server.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Counts requests and measures their durations, by verb and resource, for /metrics (metrics.py)."""
+"""Counts requests and measures their durations, by verb and resource, for /metrics (metrics.py).
+
+Upstream: apiserver/pkg/endpoints/metrics.
+"""
 
 from __future__ import annotations
 

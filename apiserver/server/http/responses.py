@@ -1,6 +1,8 @@
 """Responses: objects, lists and errors in the format that the client asked for.
 
 The JSON of an object is its stored bytes. Its protobuf message is made once and kept with it, for all responses and watches.
+
+Upstream: apiserver/pkg/endpoints/handlers/responsewriters.
 """
 
 from __future__ import annotations
@@ -442,7 +444,7 @@ def error_response(error: Exception, accept: str = "") -> Response:
 
 
 def status_response(error: StatusError, accept: str = "") -> Response:
-    """In JSON if the client accepts nothing that the server has."""
+    """Responds with an error's Status. Falls back to JSON if the client accepts no supported media type."""
     try:
         media = negotiate(accept).media
     except StatusError:

@@ -3,6 +3,8 @@
 request ─► without hop-by-hop and credential headers ─► the backend ─┬─ 101: bytes in both directions
                                                                      ├─ a short response: buffered
                                                                      └─ a long or endless one: streamed
+
+Upstream: apimachinery/pkg/util/proxy.
 """
 
 from __future__ import annotations

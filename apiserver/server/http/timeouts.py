@@ -2,6 +2,8 @@
 
 The caller that serves requests checks the deadlines once a second: a timer for each request costs more than many
 responses.
+
+Upstream: apiserver/pkg/server/filters/timeout.go.
 """
 
 from __future__ import annotations

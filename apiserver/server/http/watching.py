@@ -1,17 +1,19 @@
 """The response stream of a watch: the initial state (if requested), then changes and bookmarks, until its timeout.
 
-    resourceVersion "" or "0"       ADDED forevery object, then changes
+    resourceVersion "" or "0"       ADDED for every object, then changes
     resourceVersion N               changes after N
-    sendInitialEvents=true          ADDED forevery object, a BOOKMARK that ends them, then changes
+    sendInitialEvents=true          ADDED for every object, a BOOKMARK that ends them, then changes
 
 The objects are read at one revision, and the changes follow it: none is missed, and none comes twice. With sendInitialEvents the
 watch waits for a revision that the store has not reached, as in kube-apiserver. An error after the headers were sent is an ERROR
 event.
 
-    initial pieces, each when the client has taken the previous one ──▶ attach ──▶ changes, pushed ──▶ end
+    initial chunks, each when the client has read the previous one ──▶ attach ──▶ changes, pushed ──▶ end
 
 The watch cache hands the lines of changes straight to the outlet, which is the connection, or a bounded queue for a caller in the
 same process. A watch has no task of its own while nothing happens.
+
+Upstream: apiserver/pkg/endpoints/handlers/watch.go.
 """
 
 from __future__ import annotations
@@ -46,9 +48,9 @@ BOOKMARK_S = 60.0
 LAST_BOOKMARK_S = 2.0
 """The last bookmark comes this long before the end, so that the client's next watch begins there."""
 INITIAL_LINES, INITIAL_BYTES = 100, 1024 * 1024
-"""Initial events that are sent as one piece."""
+"""The number of initial events in one chunk."""
 MAX_WAITING_BYTES, MAX_WAITING_EVENTS = 16 * 1024 * 1024, 20_000
-"""Lines, or shared events, that may wait for a caller in the same process; then its watch ends."""
+"""The maximum number of lines, or shared events, queued for an in-process caller. Beyond it, the watch is closed."""
 _random = Random()
 
 
@@ -146,9 +148,9 @@ class WatchBodyStream:
             yield lines
 
     def attach(self, outlet: Outlet) -> None:
-        """Sends the outlet the changes since the initial pieces, and everything that comes.
+        """Sends the changes since the initial events to the outlet, and then all further ones.
 
-        May be called again: then another outlet gets what comes from now on.
+        Another call redirects further events to another outlet.
         """
         if self._subscriber is None or self._is_over:
             outlet.finish()
@@ -217,7 +219,9 @@ class WatchBodyStream:
 
 
 async def read_stream(stream: BodyStream) -> AsyncIterator[EncodedLines]:
-    """Everything that a connection would send. Raises ServerUnreachableError where it would be cut."""
+    """Yields everything that a connection would send. Raises ServerUnreachableError where the connection would be
+    dropped.
+    """
     try:
         async for lines in stream.initial():
             yield lines
@@ -268,7 +272,7 @@ class _Queue:
         self.finish()
 
     async def get(self) -> list[EncodedLines]:
-        """Waits for lines and returns all that are there; an empty list at the end.
+        """Waits for lines and returns all queued ones; an empty list at the end of the stream.
 
         Raises ServerUnreachableError after an `abort`.
         """
@@ -285,7 +289,7 @@ class _Queue:
 
 
 def _timeout_s(query: Mapping[str, str]) -> float:
-    """Seconds until the watch ends. The default is random, so that clients do not all come back at the same time."""
+    """The watch timeout in seconds. The default is jittered, so that clients do not all reconnect at the same time."""
     timeout_s = parse_number(query, "timeoutSeconds")
     if timeout_s == 0:
         return MIN_TIMEOUT_S * (1 + _random.random())
@@ -301,9 +305,9 @@ async def open_watch(
     *,
     shares_objects: bool = False,
 ) -> Response:
-    """The response to a watch. shares_objects: see Request.
+    """Builds the response to a watch request. For `shares_objects`, see Request.
 
-    Raises errors of the request. A revision that was compacted is not one: it becomes an ERROR event, with status 200.
+    Raises an error for an invalid request. A compacted revision instead becomes an ERROR event, with status 200.
     """
     cache = await registry.cache(resource)
     revision = asked_revision(query)

@@ -1,4 +1,4 @@
-"""The generic registry: reads, creates, updates and deletes objects, with the same steps forevery resource.
+"""The generic registry: reads, creates, updates and deletes objects, with the same steps for every resource.
 
 registry         create, update and delete
 resources        the served resources, their stores and watch caches

@@ -1,4 +1,7 @@
-"""Server-side apply: a PATCH with a configuration, which updates an object or creates it."""
+"""Server-side apply: a PATCH with a configuration, which updates an object or creates it.
+
+Upstream: apiserver/pkg/endpoints/handlers/patch.go.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""etcd leases for objects with a TTL, such as events: the store removes the objects when their lease expires."""
+"""etcd leases for objects with a TTL, such as events: the store removes the objects when their lease expires.
+
+Upstream: apiserver/pkg/storage/etcd3/lease_manager.go.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The write path: creates, updates and deletes objects, with the same steps forevery resource.
+"""The write path: creates, updates and deletes objects, with the same steps for every resource.
 
     create   metadata → defaults → managedFields → admission → prepare → reserve → validate → admission → store
     update   read → change → metadata → the same steps → store; retried on a conflict
@@ -10,6 +10,8 @@ last finalizer of a deleted object removes the object. A dry run does everything
 
 Objects arrive in the requested version. They are converted to the version of `Resource.rules`, the only one that hooks and
 admission plugins get.
+
+Upstream: apiserver/pkg/registry/generic/registry/store.go.
 """
 
 from __future__ import annotations

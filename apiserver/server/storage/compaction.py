@@ -4,6 +4,8 @@ So the history has all changes of the last interval, and at most those of two. A
 MAX_GROWTH_BYTES, which limits the memory for the history of a busy cluster.
 
 Of several API servers only one compacts: the first that writes the key compact_rev_key after an interval.
+
+Upstream: apiserver/pkg/storage/etcd3/compact.go.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads and writes objects in any etcd v3, with one key for each object, as in Kubernetes:
+"""The etcd storage backend: reads and writes objects in any etcd v3, with one key per object, as in Kubernetes.
 
     /registry/pods/<namespace>/<name>      /registry/minions/<name>
 
@@ -13,6 +13,8 @@ If the store's leader fails during a write, the client does not learn whether th
 
 One case remains in which a client gets an error for a write that succeeded: a creation fails with "already exists" if another
 client changes the new object before this module reads the key.
+
+Upstream: apiserver/pkg/storage/etcd3/store.go.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ T = TypeVar("T")
 PAGE_KEYS = 1000
 """Keys read at a time for a page with a selector, so that a short page does not read a long list to its end."""
 RETRY_FOR_S = 15.0
-"""Three elections with etcd's default timeouts; a request times out after a minute."""
+"""Long enough for three leader elections with etcd's default timeouts. A request times out after a minute."""
 MIN_BACKOFF_S, MAX_BACKOFF_S = 0.02, 0.5
 
 UNCERTAIN_ERRORS = (

@@ -1,4 +1,7 @@
-"""Pagination of lists: pages, continue tokens, and the encoded chunks that readers of a long list share."""
+"""Pagination of lists: pages, continue tokens, and the encoded chunks that readers of a long list share.
+
+Upstream: apiserver/pkg/storage/continue.go.
+"""
 
 from __future__ import annotations
 

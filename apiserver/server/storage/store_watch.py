@@ -9,6 +9,8 @@ it too early (etcd issue 15220), so with these versions the caller is told to re
 
 The watch resumes after a lost connection or a change of leader (kvcluster.client). If it cannot, all caches are told at once that
 they missed changes.
+
+Upstream: apiserver/pkg/storage/etcd3/watcher.go.
 """
 
 from __future__ import annotations
@@ -100,7 +102,7 @@ class StoreWatch:
         return self._opened.is_set()
 
     async def stop(self) -> None:
-        """Idempotent."""
+        """Stops the watch. Idempotent."""
         await cancel_tasks(
             task for task in (self._task, self._next_request, self._progress_task, self._closing) if task
         )

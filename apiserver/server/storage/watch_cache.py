@@ -141,7 +141,7 @@ class WatchCache:
             task.exception()  # raised in `start`, unless all callers were cancelled
 
     async def stop(self) -> None:
-        """Ends every watch."""
+        """Closes every watch."""
         self.store_watch.remove(self._prefix, self)
         if self._listing is not None:
             await cancel_tasks([self._listing])

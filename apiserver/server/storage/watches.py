@@ -14,6 +14,8 @@ also pauses after each delivery (PAUSE_S), and then gets the changes of the paus
     subscribe ──▶ lines wait in a queue ──attach──▶ lines go directly to the client ──▶ over
 
 The watch of a client that reads too slowly is ended. The client can open another one.
+
+Upstream: apiserver/pkg/storage/cacher.
 """
 
 from __future__ import annotations
@@ -281,7 +283,7 @@ class WatchGroup:
         return lines.count * len(self.members)
 
     def drop(self, subscriber: Subscriber) -> None:
-        """Ends a watch whose client is too slow."""
+        """Closes a watch whose client is too slow."""
         self.remove(subscriber)
         subscriber.end()
 

@@ -1,6 +1,8 @@
 """ComponentStatus, for `kubectl get cs`: always reports the scheduler, controller manager and store healthy.
 
 Deprecated since Kubernetes 1.19, and not stored. /readyz shows the real state.
+
+Upstream: pkg/registry/core/componentstatus.
 """
 
 from __future__ import annotations

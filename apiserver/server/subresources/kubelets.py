@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from apiserver.server.http import ProxiedBody
 
 HOST = "http://kubelet"
-"""Start of the URLs for a kubelet. The host name is never looked up."""
+"""The base URL of a kubelet. The host name is never resolved."""
 KUBELET_PORT = 10250
 CONNECT_S = 5.0
 MAX_REJECTION_BYTES = 64 * 1024

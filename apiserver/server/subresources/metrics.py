@@ -91,7 +91,7 @@ def _amounts(used: Iterable[ContainerUsage]) -> Object:
 
 
 async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
-    """Simulated nodes share one kubelet."""
+    """Collects pod usage from the kubelets. Simulated nodes share one kubelet."""
     found = {kubelets.locate(node) for node in await registry.list_known("nodes")}
     responses = await asyncio.gather(*(_read_kubelet(kubelets, kubelet) for kubelet in found if kubelet is not None))
     return {key: containers for response in responses for key, containers in response.items()}

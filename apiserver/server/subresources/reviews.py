@@ -9,6 +9,8 @@ Nothing is stored.
     SelfSubjectRulesReview       what may I do?
 
 Messages: Kubernetes 1.36, validation and storage of authentication.k8s.io and authorization.k8s.io.
+
+Upstream: pkg/registry/authentication and pkg/registry/authorization.
 """
 
 from __future__ import annotations

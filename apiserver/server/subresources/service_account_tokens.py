@@ -1,6 +1,8 @@
 """The TokenRequest API (POST serviceaccounts/NAME/token): issues a service account token.
 
 Messages and order of the checks: Kubernetes 1.36, registry/core/serviceaccount/storage.
+
+Upstream: pkg/registry/core/serviceaccount/storage/token.go.
 """
 
 from __future__ import annotations

@@ -19,8 +19,10 @@ EVENTS = ("ADDED", "MODIFIED", "DELETED")
 def make_receiver(
     memo: BatchMemo, deliveries: Deliveries, watchers: Watchers, number: int, on_other: Callable[[bytes], object]
 ) -> Callable[[bytes], None]:
-    """Returns the function that informer `number` calls with received bytes, split anywhere. on_other gets lines that are not
-    events."""
+    """Returns the callback for the bytes that informer `number` receives, in arbitrary chunks.
+
+    `on_other` gets the lines that are not events.
+    """
     rest = b""
     find, deliver = memo.find, deliveries.deliver
 
@@ -42,8 +44,11 @@ def make_receiver(
 
 
 def parse_line(line: bytes, since_ns: int) -> Batch | None:
-    """Returns None for a line that is not an event (bookmark, error, garbage), and an empty batch for an object not written
-    here."""
+    """Parses one line of a watch.
+
+    Returns None if it is not an event (bookmark, error, garbage), and an empty batch if this run did not write the
+    object.
+    """
     try:
         event = json.loads(line)
         if event["type"] not in EVENTS:

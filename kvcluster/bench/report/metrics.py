@@ -1,7 +1,7 @@
 """The named metrics of a result, as used in reports, in comparisons and in --fail-if.
 
 throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
-of watches  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
+watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
 """
 
 from __future__ import annotations

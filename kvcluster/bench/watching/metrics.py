@@ -1,4 +1,4 @@
-"""Computes the "watch" block of a result from the shares of the workers.
+"""Aggregates the workers' partial results ("shares") into the "watch" metrics of a benchmark result.
 
 A share is plain JSON: `share_of` builds that of a reader; the writer's has "puts", "first_put_ns" and "last_put_ns". All
 processes use the same clock. The skew of a revision is the time between its first and last delivery to any watcher; revisions

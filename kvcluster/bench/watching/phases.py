@@ -21,7 +21,7 @@ from kvcluster.bench.workloads import WorkerContext
 QUIET_S = 5.0
 """If nothing has come for this long after the last put, the missing events count as lost."""
 STOPPED_QUIET_S = 1.0
-"""The same if the run was stopped or a server is gone."""
+"""The quiet period if the run was stopped or a server is gone."""
 POLL_S = 0.01
 
 

@@ -1,4 +1,4 @@
-"""The writer's stamp at the beginning of each value: the time of writing and the number of the write.
+"""The stamp that prefixes each value in a watch benchmark: the write's timestamp and sequence number.
 
     | written_ns, 8 bytes | number, 8 bytes | padding |        big endian; number counts from 0
 

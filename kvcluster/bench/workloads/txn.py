@@ -28,13 +28,13 @@ def build_put_if(key: bytes, value: bytes, target: int, revision: int) -> bytes:
 
 
 def has_succeeded(payload: bytes) -> bool:
-    """Checks the bytes: parsing a TxnResponse would take longer than sending the next request."""
+    """Reads TxnResponse.succeeded from the raw bytes, because parsing would take longer than sending the next request."""
     at = payload[1] + 2
     return payload[at : at + 2] == SUCCEEDED
 
 
 def _make_create(context: WorkerContext) -> BenchWorkload:
-    """The keys contain the worker's number and start time, so that another run on the same server creates new ones."""
+    """Builds the `create` workload. Its keys contain the worker's number and start time, so each run creates new ones."""
     plan = context.plan
     run = context.now_ns() % 10**9
     value = make_value(plan)

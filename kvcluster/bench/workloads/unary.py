@@ -193,7 +193,7 @@ def put_template(plan: Plan) -> Template:
 
 
 def ring_of(path: str, requests: Iterable[bytes]) -> Source:
-    """The same requests in turn, for all callers together."""
+    """A source that cycles through the requests, shared by all callers."""
     following = cycle([(path, request) for request in requests]).__next__
     return lambda caller: following()
 

@@ -48,9 +48,9 @@ done
 mkdir -p /var/lib/cni
 mount -t tmpfs tmpfs /var/lib/cni
 """
-"""runc and the network plugins have fixed directories for their state. The node gets its own ones, which end with it.
+"""runc and the network plugins have fixed directories for their state. The node gets private ones, discarded with it.
 
-An overlay over /var/lib would be shorter, but the kernel rejects it to unprivileged users if something is mounted there, as
+An overlay over /var/lib would be shorter, but the kernel rejects it for unprivileged users if something is mounted there, as
 Docker and buildah do.
 """
 
@@ -148,7 +148,7 @@ class Containerd:
         self._keeping = asyncio.create_task(self._keep_running(running, proxy))
 
     async def _keep_running(self, running: RunningProcess, proxy: str) -> None:
-        """Restarts containerd if it ends before the node. Its containers keep running, because they are not its children."""
+        """Restarts containerd if it exits before the node. Its containers keep running, because they are not its children."""
         while True:
             code = await running.ended
             if not self._node.is_running:
@@ -221,7 +221,9 @@ class Containerd:
             raise RuntimeFailure("ErrImagePull", output.decode(errors="replace").strip())
 
     async def _load_pause(self, busybox: Path) -> None:
-        """Builds and loads the image of the process that holds a pod's namespaces. The public one would need the internet."""
+        """Builds and loads the pause image, whose process holds a pod's namespaces. The public one would need the
+        internet.
+        """
         file, layer = self._directory / "pause.tar", io.BytesIO()
         with tarfile.open(fileobj=layer, mode="w") as files:
             files.add(busybox, "busybox")

@@ -1,4 +1,7 @@
-"""The runtime `cri`: a client of the Container Runtime Interface, for containerd, CRI-O and others."""
+"""The runtime `cri`: a client of the Container Runtime Interface, for containerd, CRI-O and others.
+
+Upstream: k8s.io/cri-client.
+"""
 
 from __future__ import annotations
 

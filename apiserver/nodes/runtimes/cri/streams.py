@@ -60,7 +60,7 @@ class SpdyClientSession(asyncio.Protocol):
             self._flush()
 
     def end(self, stream: int) -> None:
-        """Ends this side of a stream."""
+        """Half-closes a stream."""
         self._spdy.send(stream, b"", is_last=True)
         self._flush()
 
@@ -187,7 +187,7 @@ class CommandStreams:
         if self._exit_code is not None:
             return await self._exit_code()
         if not result:
-            return 137  # the container has ended, or `close` was called
+            return 137  # the container has exited, or `close` was called
         status = json.loads(result)
         if status.get("status") == "Success":
             return 0

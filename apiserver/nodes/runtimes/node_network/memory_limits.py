@@ -53,7 +53,7 @@ class MemoryLimits:
         return "OOMKilled"
 
     def close(self) -> None:
-        """Ends the checks."""
+        """Stops polling."""
         if self._task is not None:
             self._task.cancel()
             self._task = None

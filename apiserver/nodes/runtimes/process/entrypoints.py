@@ -56,7 +56,7 @@ IMAGES: Mapping[str, KnownImage] = {
         user=101,  # as root, nginx would change its user, which only real root can do
     ),
 }
-"""By the last part of the name, without tag."""
+"""The known images, by the last path component of their name, without tag."""
 
 
 def find_image(config: ContainerConfig, images: Mapping[str, KnownImage]) -> KnownImage:

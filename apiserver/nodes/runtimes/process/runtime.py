@@ -411,7 +411,7 @@ def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
 
 
 async def _close_started(starting: asyncio.Task[Attached]) -> None:
-    """Kills a command for which nobody waits any more, when it has started."""
+    """Kills a command whose caller was cancelled, as soon as it has started."""
     with contextlib.suppress(RuntimeFailure, OSError):
         await (await starting).close()
 

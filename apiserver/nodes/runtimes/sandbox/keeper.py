@@ -61,7 +61,7 @@ class Keeper:
     # Requests ---------------------------------------------------------------------------------------------------------
 
     def do_open_bridge(self, address: str, prefix_length: int) -> None:
-        """Also turns on the forwarding of packets between pods, for Services, and turns off ICMP redirects."""
+        """Creates the bridge, enables packet forwarding between pods (for Services), and disables ICMP redirects."""
         netlink.set_up("lo")
         netlink.create_bridge(BRIDGE)
         netlink.add_address(BRIDGE, address, prefix_length)
@@ -80,7 +80,7 @@ class Keeper:
         netlink.add_route(network, prefix_length, device=BRIDGE)
 
     def do_mount_memory(self, directory: str, options: str, sub_path: str) -> str:
-        """Returns the path of the directory sub_path. The file system ends when its own directory is deleted."""
+        """Mounts a tmpfs and returns the path of sub_path in it. Deleting the mount point unmounts it."""
         mount = mount_memory if self._has_mounts else self._memory_volumes.mount
         return mount(directory, options, sub_path)
 
@@ -88,7 +88,7 @@ class Keeper:
         return resolve_beneath(volume, path)
 
     def do_bind(self, volume: str, sub_path: str, target: str) -> None:
-        """See `bind`. The mount ends when the target is deleted."""
+        """Creates a bind mount (see `bind`). Deleting the target unmounts it."""
         bind(volume, sub_path, target)
 
     def do_add_pod(
@@ -214,7 +214,7 @@ class Keeper:
         return True
 
     def report_ended(self) -> None:
-        """Reports all ended workloads in one message, so that the socket does not fill up while the other side is busy."""
+        """Reports all exited workloads in one message, so that the socket does not fill up while the other side is busy."""
         ended = []
         while self._workloads:
             process, status = os.waitpid(-1, os.WNOHANG)
@@ -228,7 +228,7 @@ class Keeper:
             self._requests.send(json.dumps({"ended": ended}).encode())
 
     def protect_new_mounts(self) -> None:
-        """Call it when the host has mounted or unmounted something."""
+        """Must be called when the host has mounted or unmounted something."""
         protect_new_mounts(self._processes, self._workloads, [self._memory_volumes.namespace])
 
     def give_socket(self, sockets: socket.socket) -> None:

@@ -24,11 +24,11 @@ from apiserver.nodes.runtimes.sandbox.seccomp import (
 )
 
 _SUCCEED = 0x00050000
-"""The call returns 0, and the kernel does nothing."""
+"""The seccomp action that skips the system call and returns 0."""
 _ARGUMENTS = 16
-"""Where the arguments are in what the filter sees. Each has 8 bytes, the low word first."""
+"""The offset of the arguments in struct seccomp_data. Each has 8 bytes, the low word first."""
 _UNCHANGED = 0xFFFFFFFF
-"""The id that means: keep the owner."""
+"""The ID -1, with which chown leaves the owner or group unchanged."""
 _KEEP_SPEED = 4
 """Without this flag, Linux before 5.16 makes all processes with a filter slower."""
 
@@ -48,7 +48,7 @@ def _build_filter(table: SyscallTable, group: int) -> Iterator[Step]:
     yield IF_EQUAL, 1, 0, table.architecture
     yield RETURN, 0, 0, ALLOW
     for number, argument in table.owners.items():
-        yield LOAD, 0, 0, 0  # the number of the call
+        yield LOAD, 0, 0, 0  # the system call number
         yield IF_EQUAL, 0, 8, number
         yield LOAD, 0, 0, _ARGUMENTS + 8 * argument
         yield IF_EQUAL, 1, 0, 0  # root

@@ -1,10 +1,10 @@
 """The root file system of a container: overlays of the host's files, a writable layer, and volumes.
 
-    /usr /etc /var …   overlays: the host's directories can be read; changes go to a layer in memory that ends with the container
-    /dev /run /proc    new ones
-    /sys               the host's, but read-only, as the kernel's settings below /proc
+    /usr /etc /var …   overlays: the host's directories can be read; changes go to a tmpfs layer, discarded with the container
+    /dev /run /proc    new mounts
+    /sys               the host's, but read-only, like the kernel settings in /proc
     private files      hidden: those that kvcluster has written, such as kubeconfigs
-    volumes, files     mounted at their paths, whose missing parts are created in the layer
+    volumes, files     mounted at their paths, whose missing directories are created in the layer
     /.machine          the host's files, read-only. Symlinks lead there from files and mounts that cannot be in an overlay
 
 So a container changes nothing on the host but its volumes. An unprivileged user can do all of this in a user namespace, in
@@ -42,9 +42,9 @@ _SYSTEM = (
 All others are symlinks, because an overlay would keep a file system in use when the host unmounts it.
 """
 _DEPTH = 4
-"""At this depth, a directory that contains mounts is a symlink."""
+"""The depth from which a directory that contains mounts becomes a symlink."""
 _MANY = 200
-"""If a directory with mounts contains so many names, they are all symlinks, because each overlay takes 0.1 ms."""
+"""If a directory with mounts has this many entries, they all become symlinks, because each overlay takes 0.1 ms."""
 
 
 class Volume(NamedTuple):
@@ -115,7 +115,7 @@ def change_root(
 
 
 def _check_permission(path: str) -> None:
-    """Raises OSError if this user may not use a device. Otherwise the workload would start, and fail for reasons of its own."""
+    """Raises OSError if this user may not use a device, so that the workload does not fail later with an unclear error."""
     mode = os.stat(path).st_mode
     if (stat.S_ISCHR(mode) or stat.S_ISBLK(mode)) and not os.access(path, os.R_OK):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
@@ -147,7 +147,8 @@ def _make_new_dirs() -> None:
         os.mkdir("/" + name)
         os.chmod("/" + name, 0o1777)
     os.mkdir("/dev/pts")
-    kernel.mount("terminals", "/dev/pts", "devpts", options="newinstance,ptmxmode=0666,mode=620")  # not the user's own
+    # a private devpts instance
+    kernel.mount("terminals", "/dev/pts", "devpts", options="newinstance,ptmxmode=0666,mode=620")
     os.symlink("pts/ptmx", "/dev/ptmx")
     for name in _DEVICES:
         _mount(Volume(f"{_MACHINE}/dev/{name}", f"/dev/{name}"))
@@ -159,7 +160,7 @@ def _make_new_dirs() -> None:
 
 
 def _protect_host(view: _View) -> None:
-    """Makes _MACHINE read-only. Directories of which the container has its own are the same there."""
+    """Makes _MACHINE read-only. Directories that are private to the container replace the host's there, too."""
     # A mount on a socket would keep its file system in use when the host unmounts it.
     own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
     for path in own:
@@ -240,7 +241,7 @@ class _View:
             return
         contains_volumes = any(volume.target.startswith(path + "/") for volume in self._volumes)
         if path in self._mounted - self._used and not contains_volumes:
-            os.symlink(source, path)  # without a look at it: a network file system may not respond
+            os.symlink(source, path)  # no stat: a network file system may hang
         elif os.path.islink(source):
             os.symlink(os.readlink(source), path)
         elif stat.S_IFMT(os.lstat(source).st_mode) in (stat.S_IFSOCK, stat.S_IFIFO):
@@ -285,7 +286,7 @@ class _View:
                 self.show(f"{path}/{name}", (depth if len(names) < _MANY else _DEPTH) + 1)
 
     def _add_overlay(self, path: str) -> bool:
-        """Returns False if the system rejects it: an old kernel, or a file system that cannot be below an overlay."""
+        """Returns False if the mount fails: the kernel is old, or the file system cannot be an overlay's lower layer."""
         directory = f"{_LAYERS}/{len(os.listdir(_LAYERS))}"
         for name in ("upper", "work"):
             os.makedirs(f"{directory}/{name}", exist_ok=True)
@@ -296,7 +297,7 @@ class _View:
             # The directories above the home directory may belong to other users, and the kernel would not copy them up.
             os.makedirs(f"{directory}/upper{os.path.dirname(self._home).removeprefix(path)}", exist_ok=True)
         os.chmod(directory + "/upper", os.stat(_MACHINE + path).st_mode & 0o7777)
-        os.symlink(_MACHINE + path, directory + "/lower")  # whose path may contain characters that separate options
+        os.symlink(_MACHINE + path, directory + "/lower")  # the real path may contain mount option separators
         options = f"lowerdir={directory}/lower,upperdir={directory}/upper,workdir={directory}/work,userxattr"
         os.mkdir(path)
         try:

@@ -1,4 +1,7 @@
-"""MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): binds a mutating policy to resources."""
+"""MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): binds a mutating policy to resources.
+
+Upstream: pkg/apis/admissionregistration/validation.
+"""
 
 from __future__ import annotations
 

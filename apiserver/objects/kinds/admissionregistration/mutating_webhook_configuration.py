@@ -1,4 +1,7 @@
-"""MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): registers mutating admission webhooks."""
+"""MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): registers mutating admission webhooks.
+
+Upstream: pkg/apis/admissionregistration/validation.
+"""
 
 from __future__ import annotations
 

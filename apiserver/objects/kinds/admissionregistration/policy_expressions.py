@@ -55,7 +55,7 @@ class PolicyExpressions:
     """
 
     def __init__(self, spec: Object, known: Mapping[str, CelType] | None = None) -> None:
-        """spec: the policy's spec. known: more precise types for variables such as `object`."""
+        """Takes the policy's spec. `known` gives more precise types for variables such as `object`."""
         self.variables: dict[str, Program] = {}
         self.problems: list[Cause] = []
         self._has_params = spec.get("paramKind") is not None

@@ -90,7 +90,7 @@ def validate_policy_spec(spec: Object) -> list[Cause]:
 
 
 def policy_table(title: str, field: str, text: str) -> Table:
-    """title, text: name and description of the column with the number of items in `spec.<field>`."""
+    """Builds a policy's table. `title` and `text` name and describe the column that counts `spec.<field>`."""
     kinds = "ParamKind specifies the kind of resources used to parameterize this policy"
     return table_of(
         NAME,

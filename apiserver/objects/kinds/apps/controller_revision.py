@@ -1,4 +1,7 @@
-"""ControllerRevision (apps/v1): a former template of a DaemonSet or StatefulSet, for rollbacks."""
+"""ControllerRevision (apps/v1): a former template of a DaemonSet or StatefulSet, for rollbacks.
+
+Upstream: pkg/registry/apps/controllerrevision.
+"""
 
 from __future__ import annotations
 

@@ -80,7 +80,7 @@ def _validate(hpa: Object) -> Causes:
 
 
 def _validate_reference(reference: Object, path: str, *, needs_group: bool = False) -> Causes:
-    """needs_group: whether the core group is rejected."""
+    """Validates a CrossVersionObjectReference. With `needs_group`, the core group is rejected."""
     yield from needs(reference.get("kind", ""), f"{path}.kind", check_path_segment)
     yield from needs(reference.get("name", ""), f"{path}.name", check_path_segment)
     version = reference.get("apiVersion", "")

@@ -1,4 +1,7 @@
-"""Defaults, validation and warnings for a JobSpec, which both Job and CronJob contain."""
+"""Defaults, validation and warnings for a JobSpec, which both Job and CronJob contain.
+
+Upstream: pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation.
+"""
 
 from __future__ import annotations
 

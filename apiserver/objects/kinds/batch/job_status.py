@@ -184,4 +184,4 @@ _RULES = (
     _validate_values, _validate_terminal_state, _validate_finished, _validate_indexes, _validate_pods, _validate_success,
     _validate_changes,
 )  # fmt: skip
-"""In Kubernetes' order."""
+"""The status validators, in the order in which Kubernetes runs them."""

@@ -142,7 +142,7 @@ def _validate_chain(request: Object) -> Causes:
 
 
 def _validate_times(status: Object, begin_s: float, end_s: float) -> Causes:
-    """begin_s, end_s: the certificate's validity, in seconds since the epoch. The status must have the same times."""
+    """Validates that the status matches the certificate's validity, `begin_s` to `end_s` (seconds since the epoch)."""
     for field, expected in ("notBefore", begin_s), ("notAfter", end_s):
         if field not in status:
             yield missing(f"status.{field}", "must be present and consistent with the issued certificate")

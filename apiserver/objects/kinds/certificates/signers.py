@@ -1,4 +1,7 @@
-"""Validates signer names for the kinds of certificates.k8s.io."""
+"""Validates signer names for the kinds of certificates.k8s.io.
+
+Upstream: ValidateSignerName in pkg/apis/core/validation.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from apiserver.objects.meta import invalid, missing
 
 
 def validate_signer(name: str, path: str) -> list[Cause]:
-    """The name of a signer is a domain and a path: example.com/signer-name."""
+    """Validates a signer name, which is a domain and a path: example.com/signer-name."""
     if not name:
         return [missing(path)]
     domain, slash, rest = name.partition("/")

@@ -1,4 +1,7 @@
-"""Binding (v1): assigns a pod to a node. It is never stored."""
+"""Binding (v1): assigns a pod to a node. It is never stored.
+
+Upstream: pkg/registry/core/pod/storage (BindingREST).
+"""
 
 from __future__ import annotations
 

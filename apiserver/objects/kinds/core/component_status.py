@@ -1,4 +1,7 @@
-"""ComponentStatus (v1): the health of a control plane component. Deprecated, and never stored."""
+"""ComponentStatus (v1): the health of a control plane component. Deprecated, and never stored.
+
+Upstream: pkg/registry/core/componentstatus.
+"""
 
 from __future__ import annotations
 

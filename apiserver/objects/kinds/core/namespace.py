@@ -2,6 +2,8 @@
 
 A deleted namespace stays Terminating until its objects are deleted. A finalizer in its spec ensures this; only the
 subresource namespaces/finalize removes it.
+
+Upstream: pkg/registry/core/namespace.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ _FINALIZER = "kubernetes"
 
 
 def _default(namespace: Object) -> None:
-    """Sets the label by which selectors find the namespace. If the name is generated, it is still missing at the first call."""
+    """Sets the label kubernetes.io/metadata.name. With generateName, the name is still missing at the first call."""
     name = namespace["metadata"].get("name")
     if name:
         namespace["metadata"].setdefault("labels", {})[_NAME_LABEL] = name

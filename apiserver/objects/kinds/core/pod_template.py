@@ -1,4 +1,7 @@
-"""PodTemplate (v1): a pod template as a standalone object."""
+"""PodTemplate (v1): a pod template as a standalone object.
+
+Upstream: pkg/registry/core/podtemplate.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""ReplicationController (v1): the older form of a ReplicaSet, with a plain map of labels as selector."""
+"""ReplicationController (v1): the older form of a ReplicaSet, with a plain map of labels as selector.
+
+Upstream: pkg/registry/core/replicationcontroller.
+"""
 
 from __future__ import annotations
 

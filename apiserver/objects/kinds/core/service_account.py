@@ -1,4 +1,7 @@
-"""ServiceAccount (v1): the identity of processes in pods."""
+"""ServiceAccount (v1): the identity of processes in pods.
+
+Upstream: pkg/registry/core/serviceaccount.
+"""
 
 from __future__ import annotations
 

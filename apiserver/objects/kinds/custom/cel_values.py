@@ -3,6 +3,8 @@
 Rules can use only the properties that the schema has; of metadata, only name and generateName. Names of properties that are not
 valid in CEL are escaped: `a-b` is `a__dash__b`. Keywords such as `namespace` can be used as they are or escaped, as
 `__namespace__`. Keys of maps are not escaped.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 """
 
 from __future__ import annotations
@@ -161,7 +163,7 @@ def _to_timestamp(text: str) -> Any:
 
 
 def _to_duration(text: str) -> Duration:
-    """text: in Go's format, or whole numbers with longer units, such as "1d" and "2 weeks"."""
+    """Parses a duration in Go's format, or whole numbers with longer units, such as "1d" and "2 weeks"."""
     try:
         return parse_span(text)
     except ValueError:
@@ -174,7 +176,7 @@ def _to_duration(text: str) -> Duration:
 
 
 def _unit_ns(unit: str) -> int:
-    """0 for an unknown unit."""
+    """The length of a time unit in nanoseconds; 0 for an unknown unit."""
     return next((ns for names, ns in _UNITS if unit in names or unit.startswith(names[-1])), 0)
 
 

@@ -1,4 +1,7 @@
-"""Printer columns of custom resources for `kubectl get`: the name, then additionalPrinterColumns or the age."""
+"""Printer columns of custom resources for `kubectl get`: the name, then additionalPrinterColumns or the age.
+
+Upstream: apiextensions-apiserver/pkg/registry/customresource/tableconvertor.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Decodes custom resources: prunes unknown fields, and decodes apiVersion, kind and metadata as for any object.
 
 The same is done for embedded objects, which a schema marks with x-kubernetes-embedded-resource.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/schema (pruning, objectmeta).
 """
 
 from __future__ import annotations

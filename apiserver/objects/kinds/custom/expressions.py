@@ -42,7 +42,7 @@ class ValidationRule:
     __slots__ = ("fields", "is_optional", "message", "program", "reason", "message_program", "text", "uses_old")
 
     def __init__(self, source: Object, itself: CelType) -> None:
-        """itself: the type of `self`."""
+        """`itself` is the CEL type of the variable `self`."""
         self.text: str = source.get("rule") or ""
         self.message = (source.get("message") or "").strip()
         self.reason: str = source.get("reason") or "FieldValueInvalid"
@@ -73,7 +73,7 @@ class Expressions:
         return self._validate(obj, old, "", Budget(), is_whole=True)
 
     def _validate(self, value: Any, old: Any, path: str, budget: Budget, *, is_whole: bool = False) -> list[Cause]:
-        """old: None if there is none. Missing values are skipped."""
+        """Evaluates the rules for a value. `old` is its previous value, or None. Missing values are skipped."""
         if value is None or (not self._rules and not self._below) or budget.left < 0:
             return []
         is_same = old is not None and same(value, old)

@@ -3,6 +3,8 @@
 They are views of one hub, whose objects are stored as they were written. Each view prunes, defaults and validates by
 the schema of its version. Conversion between versions changes only apiVersion, unless the CRD has a conversion webhook
 (registry/conversion.py).
+
+Upstream: apiextensions-apiserver/pkg/registry/customresource.
 """
 
 from __future__ import annotations
@@ -224,7 +226,7 @@ class VersionRules:
         return size if self.expressions is None or self.expressions.is_quick else max(size, LARGE_BYTES + 1)
 
     def validate(self, obj: Object, old: Object | None = None) -> list[Cause]:
-        """old: the stored object, on an update. Values that were invalid before and did not change are accepted."""
+        """Validates a custom resource. On an update, invalid values that are unchanged from `old` pass (ratcheting)."""
         causes = validate_metadata(obj["metadata"], check_dns1123_subdomain, self._namespaced)
         if old is not None:
             causes += validate_metadata_update(obj["metadata"], old["metadata"])

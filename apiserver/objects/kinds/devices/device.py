@@ -89,7 +89,7 @@ def counters(found: Object | None, path: str) -> list[Cause]:
 
 
 def _request_policy(policy: Object, capacity: Decimal, shown: str, path: str) -> list[Cause]:
-    """capacity, shown: the device's capacity, as a number and as a string."""
+    """Validates a request policy. `capacity` is the device's capacity as a number, `shown` as a string."""
     values, limits, default = policy.get("validValues"), policy.get("validRange"), policy.get("default")
     if not values and limits is None:
         return []

@@ -72,7 +72,7 @@ def device_id(device: Object) -> str:
 
 
 def _prepare_status_update(claim: Object, old: Object) -> None:
-    """Also removes the status of deallocated devices, so that the scheduler does not have to."""
+    """Prepares a status update. It also drops the status of deallocated devices, so that the scheduler need not."""
     replace_only_status(claim, old)
     status = nested(claim, "status")
     if status.get("devices"):

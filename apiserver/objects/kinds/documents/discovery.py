@@ -5,6 +5,8 @@ aggregated format has all groups below `/api` or `/apis` in one APIGroupDiscover
 …;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList`. Clients use it only if both `/api` and `/apis` support it.
 
 Irregularities, such as a missing apiVersion and empty groups, are the same as in kube-apiserver.
+
+Upstream: apiserver/pkg/endpoints/discovery.
 """
 
 from __future__ import annotations
@@ -34,13 +36,13 @@ def api_versions(catalog: Catalog, server_address: str) -> Document:
 
 
 def api_group_list(catalog: Catalog) -> Document:
-    """`/apis`."""
+    """The APIGroupList at `/apis`."""
     groups = [_group(group, versions) for group, versions in catalog.groups() if group]
     return {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}
 
 
 def find_api_group(catalog: Catalog, group: str) -> Document | None:
-    """`/apis/G`."""
+    """The APIGroup at `/apis/GROUP`, or None if the group is not served."""
     versions = dict(catalog.groups()).get(group)
     if not group or versions is None:
         return None
@@ -48,7 +50,7 @@ def find_api_group(catalog: Catalog, group: str) -> Document | None:
 
 
 def find_api_resource_list(catalog: Catalog, group: str, version: str) -> Document | None:
-    """`/api/v1` and `/apis/G/V`."""
+    """The APIResourceList at `/api/v1` or `/apis/GROUP/VERSION`, or None if it is not served."""
     listed = _entries(catalog, group, version)
     if not listed:
         return None

@@ -5,6 +5,8 @@ only the document of its group version. The index has a hash of each document, s
 indefinitely. The hash is computed from the resources, so the index needs no documents.
 
 openapi_schemas and openapi_custom create the schemas, openapi_paths the operations.
+
+Upstream: k8s.io/kube-openapi.
 """
 
 from __future__ import annotations
@@ -42,9 +44,12 @@ _ALWAYS = ("meta.v1.DeleteOptions", "meta.v1.Status", "meta.v1.ListMeta", "meta.
 
 
 class OpenApiDocument(NamedTuple):
-    """body: JSON. digest: SHA-512 in upper-case hex, for the ETag and the query parameter `hash`.
+    """An encoded OpenAPI document.
 
-    protobuf: the same document in protobuf, set when it is first requested.
+    Attributes:
+        body: The document as JSON.
+        digest: SHA-512 in upper-case hex, for the ETag and the query parameter `hash`.
+        protobuf: The same document in protobuf, set when it is first requested.
     """
 
     body: bytes
@@ -72,7 +77,7 @@ class _ByResources(Generic[T]):
 
 
 def openapi_index(catalog: Catalog) -> Object:
-    """`/openapi/v3`."""
+    """The index of the v3 documents, served at `/openapi/v3`."""
     paths = {}
     for group, versions in catalog.groups():
         for version in versions:

@@ -199,7 +199,11 @@ def _subresource_operations(resource: Resource, sub: Subresource, dialect: str) 
 def _describe(
     resource: Resource, verb: str, id_: str, name: str, response: str, kind: Object | None = None
 ) -> _Operation:
-    """name, response: the published schema names of the request and response bodies. kind: by default the resource's."""
+    """Describes an operation.
+
+    `name` and `response` are the published schema names of the request and response bodies. `kind` defaults to the
+    resource's.
+    """
     body = {"create": name, "update": name, "patch": PATCH, "delete": _DELETE_OPTIONS}.get(
         verb.removesuffix("collection"), ""
     )

@@ -1,6 +1,8 @@
 """Event (events.k8s.io/v1): the events of the core group, with new names for some fields.
 
 This is a view: events are stored in the form of the core group.
+
+Upstream: pkg/apis/events.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ _COST = re.compile(r"0|-[0-9]{1,20}|[1-9][0-9]{0,9}")
 
 
 def validate_pod_annotations(annotations: Object, spec: Object, path: str) -> Causes:
-    """path: the field path of the annotations."""
+    """Validates the well-known annotations of a pod. `path` is the field path of the annotations."""
     if MIRROR in annotations and not spec.get("nodeName"):
         yield invalid(
             f"{path}[{MIRROR}]", annotations[MIRROR], "must set spec.nodeName if mirror pod annotation is set"

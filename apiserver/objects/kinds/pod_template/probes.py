@@ -41,7 +41,7 @@ def default_handler(handler: Object) -> None:
 
 
 def validate_probe(given: Object, path: str, kind: str, grace_s: int) -> list[Cause]:
-    """kind: one of PROBES. grace_s: see validate_handler."""
+    """Validates a probe. `kind` is one of PROBES, and `grace_s` is the pod's termination grace period."""
     causes = validate_handler(given, path, grace_s)
     causes += [invalid(f"{path}.{name}", given[name], NOT_NEGATIVE) for name in _NUMBERS if given.get(name, 0) < 0]
     grace, where = given.get("terminationGracePeriodSeconds"), f"{path}.terminationGracePeriodSeconds"
@@ -55,9 +55,7 @@ def validate_probe(given: Object, path: str, kind: str, grace_s: int) -> list[Ca
 
 
 def validate_handler(given: Object, path: str, grace_s: int) -> list[Cause]:
-    """Validates the action of a probe or hook. grace_s: the pod's termination grace period, which limits a sleep
-    action.
-    """
+    """Validates the action of a probe or hook. The termination grace period `grace_s` limits a sleep action."""
     kinds = [name for name in _HANDLERS if given.get(name) is not None]
     if not kinds:
         return [missing(path, "must specify a handler type")]

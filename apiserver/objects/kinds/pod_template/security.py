@@ -147,7 +147,7 @@ _CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
 
 
 def validate_profile_annotations(annotations: Object, spec: Object, path: str) -> Causes:
-    """path: the field path of the annotations."""
+    """Validates the seccomp and AppArmor annotations. `path` is the field path of the annotations."""
     for key, value in annotations.items():
         if key == _SECCOMP_POD or key.startswith(_SECCOMP_CONTAINER):
             if value.startswith(_LOCAL):
@@ -178,7 +178,10 @@ def set_profiles(spec: Object, annotations: Object) -> None:
 
 
 def warn_of_profiles(spec: Object, annotations: Object, path: str, *, is_template: bool) -> list[str]:
-    """path: of the annotations. AppArmor annotations of pods still work, so there are warnings only for those of templates."""
+    """Returns warnings for deprecated security profile annotations, whose field path is `path`.
+
+    AppArmor annotations of pods still work, so only those of templates get warnings.
+    """
     found, security = [], spec.get("securityContext") or {}
     seccomp = 'non-functional in v1.27+; use the "seccompProfile" field instead'
     if _SECCOMP_POD in annotations and "seccompProfile" not in security:

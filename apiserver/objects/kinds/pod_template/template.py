@@ -323,7 +323,7 @@ _texts: ResultCache[list[str]] = ResultCache()
 
 
 def warn_of_pod_template(template: Object, path: str) -> list[str]:
-    """path: of the template, such as "spec.template"; "" for a pod itself."""
+    """Returns the warnings for a pod template at `path`, such as "spec.template"; "" for a pod itself."""
     spec, annotations = template.get("spec") or {}, (template.get("metadata") or {}).get("annotations") or {}
     if annotations:
         return _warn_of_spec(spec, annotations, path)

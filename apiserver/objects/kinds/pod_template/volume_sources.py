@@ -44,7 +44,8 @@ POD_SOURCES = (
     "azureFile", "vsphereVolume", "photonPersistentDisk", "portworxVolume", "azureDisk", "storageos", "projected", "scaleIO",
     "csi", "ephemeral", "image",
 )  # fmt: skip
-"""In the order in which Kubernetes checks them: the first is valid, each further one is an error."""
+"""The volume sources, in the order in which Kubernetes checks them. Each one after the first that is set is an error.
+"""
 PERSISTENT_SOURCES = (
     "hostPath", "gcePersistentDisk", "awsElasticBlockStore", "glusterfs", "flocker", "nfs", "rbd", "quobyte", "cephfs",
     "iscsi", "cinder", "fc", "flexVolume", "azureFile", "vsphereVolume", "photonPersistentDisk", "portworxVolume",
@@ -109,7 +110,7 @@ def _keyed(source: Object, path: str) -> list[Cause]:
 
 
 def _downward(source: Object, path: str) -> list[Cause]:
-    """The paths of the errors do not say which item is wrong."""
+    """Validates a downwardAPI source. The field paths of its errors have no item index."""
     causes = _mode(source, path)
     for item in source.get("items") or ():
         place, of_field, of_resource = item.get("path", ""), item.get("fieldRef"), item.get("resourceFieldRef")
@@ -131,7 +132,9 @@ _good: ResultCache[bool] = ResultCache()
 
 
 def _projected(source: Object, path: str) -> list[Cause]:
-    """Caches valid sources, because nearly every pod has the same one, for its service account."""
+    """Validates a projected source. Valid ones are cached, because nearly every pod has the same service account
+    volume.
+    """
     key = _good.key_of("projected", source)
     if _good.find(key):
         return []
@@ -191,7 +194,7 @@ _DISK_URIS = {
     True: "/subscriptions/{sub-id}/resourcegroups/{group-name}/providers/microsoft.compute/disks/{disk-id}",
     False: "https://{account-name}.blob.core.windows.net/{container-name}/{disk-name}.vhd",
 }
-"""{whether the disk is managed: the form of its URI}"""
+"""The pattern of an Azure disk's URI, by whether the disk is managed."""
 _ISCSI_NAMES = (
     re.compile(r"iqn\.\d{4}-\d{2}\.([a-zA-Z0-9.-]+)(:[^,;*&$|\s]+)"),
     re.compile("eui.[a-zA-Z0-9]{16}"),

@@ -1,4 +1,7 @@
-"""ClusterRoleBinding (rbac.authorization.k8s.io/v1): grants a ClusterRole to subjects cluster-wide."""
+"""ClusterRoleBinding (rbac.authorization.k8s.io/v1): grants a ClusterRole to subjects cluster-wide.
+
+Upstream: pkg/registry/rbac/clusterrolebinding.
+"""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from apiserver.objects.meta import Object, invalid, missing
 
 
 def default_role(role: Object) -> None:
-    """A role without rules has an explicit null."""
+    """Sets `rules` to an explicit null if the role has none."""
     role.setdefault("rules", None)
 
 

@@ -10,6 +10,8 @@ estimator   estimates the worst-case cost of an expression
 functions/  the functions that expressions can call
 
 docs/decisions/0025-own-cel-evaluator.md explains why this is not a library.
+
+Upstream: cel-go, and apiserver/pkg/cel.
 """
 
 from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError

@@ -19,7 +19,7 @@ Step = Callable[[Evaluation], Any]
 
 
 def build_call(node: nodes.Call, operands: list[Step]) -> Step:
-    """operands: the target, if there is one, and the arguments."""
+    """Compiles a call. `operands` are the target, if there is one, and the arguments."""
     if node.name in _OPERATORS:
         return _OPERATORS[node.name](*operands)
     return _operation(operands, node.overloads) if len(operands) == 2 else _function(operands, node.overloads)

@@ -2,6 +2,8 @@
 
 The rules are those of cel-go with Kubernetes' settings: numbers of different types can be ordered, and all items of a list
 literal have the same type.
+
+Upstream: cel-go's package checker.
 """
 
 from __future__ import annotations

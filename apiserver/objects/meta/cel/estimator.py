@@ -1,6 +1,6 @@
 """Estimates the worst-case cost of a CEL expression from the maximum sizes in its types.
 
-Upstream: cel-go (checker/cost.go) and Kubernetes (apiserver/pkg/cel/functions/cost.go).
+Upstream: cel-go (checker/cost.go) and Kubernetes (apiserver/pkg/cel/library/cost.go).
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ MAX_BYTES = 3 * 1024 * 1024
 
 
 class Estimate(NamedTuple):
-    """size: maximum number of characters or items of the value; inner: the same for its items. inf: unknown.
+    """An estimate for a CEL expression.
+
+    size: maximum number of characters or items of the value; inner: the same for its items. inf: unknown.
 
     taken: the type that Kubernetes assumes for the value, if it differs from the real one; see _fold.
     """
@@ -65,9 +67,7 @@ def _result(type_: CelType) -> Estimate:
 
 
 def estimate_cost(node: Expr, itself: CelType | None = None) -> float:
-    """The worst-case cost of a tree from `check_types`. itself: the type of `self` in CRD rules; see _fold for its
-    effect.
-    """
+    """The worst-case cost of a tree from `check_types`. `itself` is the type of `self` in CRD rules (see _fold)."""
     return _Estimator(itself).estimate(node).cost
 
 
@@ -207,7 +207,7 @@ def _searched(node: nodes.Call, text: Estimate, pattern: Estimate, *limit: Estim
 
 
 def _traversed(factor: float = 1) -> Costs:
-    """For functions whose result is as long as their first argument."""
+    """The cost rule for functions whose result is as long as their first argument."""
     return lambda node, text, *others: Estimate(_read(text.size, CHARACTER * factor), text.size, text.size)
 
 
@@ -224,7 +224,7 @@ def _joined(node: nodes.Call, texts: Estimate, *separator: Estimate) -> Estimate
 
 
 def _items_read(node: nodes.Call, values: Estimate, *wanted: Estimate) -> Estimate:
-    """For functions of lists. Some of them also exist for strings."""
+    """The cost rule for list functions. Some of them also exist for strings."""
     target = node.target.type if node.target is not None else DYN
     if target == STRING:
         return Estimate(_read(values.size), 1)

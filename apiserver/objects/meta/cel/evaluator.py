@@ -2,6 +2,8 @@
 
 Costs are approximately those of cel-go: 1 for a name, a field or a call, 10 for a list, 30 for a map, more for long strings and
 lists. Loops and calls check the limit.
+
+Upstream: cel-go's package interpreter.
 """
 
 from __future__ import annotations
@@ -266,7 +268,7 @@ def _iterations(source: Step, slots: list[int]) -> Callable[[Evaluation], Iterat
 
 
 def _quantifier(iterations: Callable[[Evaluation], Iterator[Any]], condition: Step, *, decisive: bool) -> Step:
-    """`exists` (decisive: True) and `all` (False)."""
+    """Compiles the macro `exists` (`decisive` is True) or `all` (False)."""
     return lambda run: _decide(run, (condition for _ in iterations(run)), decisive)
 
 

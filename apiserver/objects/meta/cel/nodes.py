@@ -10,7 +10,7 @@ from apiserver.objects.meta.cel.types import DYN, CelType
 
 @dataclass
 class Expr:
-    """at: the position in the source, in characters. type: set by the checker."""
+    """A node of the syntax tree. `at` is its position in the source, in characters. The checker sets `type`."""
 
     at: int
     type: CelType = field(default=DYN, init=False)

@@ -2,6 +2,8 @@
 
 Source: the grammar of the Common Expression Language (cel-spec, doc/langdef.md), with the optional syntax and the macros that
 Kubernetes supports.
+
+Upstream: cel-go's package parser.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Compiles CEL expressions to programs, and evaluates them within cost limits."""
+"""Compiles CEL expressions to programs, and evaluates them within cost limits.
+
+Upstream: cel-go's cel.Program.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""CEL's types, and the rules by which the checker compares them."""
+"""CEL's types, and the rules by which the checker compares them.
+
+Upstream: cel-go's common/types.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,12 @@ from typing import Any
 
 
 class CelType:
-    """name: as CEL prints it; a single letter is a type variable. parameters: the types of items, or of keys and values.
+    """A CEL type.
 
-    size: maximum number of items or characters of a value, for estimates of costs; None: unknown.
+    Attributes:
+        name: The name as CEL prints it. A single letter is a type variable.
+        parameters: The types of items, or of keys and values.
+        size: The maximum number of items or characters of a value, for cost estimates. None if unknown.
     """
 
     __slots__ = ("name", "parameters", "size")

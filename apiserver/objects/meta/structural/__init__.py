@@ -6,6 +6,8 @@ defaulting, pruning  set defaults, and remove unknown fields
 types                builds the type of an object for server-side apply
 formats, patterns    check the format of strings, and compile regular expressions
 jsonpath             finds values by the paths of printer columns and selectable fields
+
+Upstream: apiextensions-apiserver/pkg/apiserver/schema.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@
     {"size": null} with size: {"type": "integer", "nullable": true, "default": 1}  {"size": null}   {"size": null}
 
 Defaults of fields in an object only apply if the object exists or has a default itself.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/schema/defaulting.
 """
 
 from __future__ import annotations

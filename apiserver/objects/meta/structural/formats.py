@@ -1,6 +1,8 @@
 """Validates strings against the `format` of a schema. Unknown formats are ignored.
 
 Source of the list: the formats that apiextensions/v1 supports in Kubernetes 1.36.
+
+Upstream: kube-openapi/pkg/validation/strfmt.
 """
 
 from __future__ import annotations

@@ -215,7 +215,7 @@ def _union(parts: list[list[Step]]) -> Step:
 
 
 def _slice(first: int, last: int | None, step: int | None) -> Step:
-    """last: after the last item; None: all items."""
+    """The step for an array slice. `last` is exclusive; None means up to the end."""
 
     def items(value: Any) -> Iterator[Any]:
         if value is None:

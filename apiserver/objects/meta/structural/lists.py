@@ -1,4 +1,7 @@
-"""Finds duplicate items in lists with x-kubernetes-list-type `set` or `map`."""
+"""Finds duplicate items in lists with x-kubernetes-list-type `set` or `map`.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/schema/listtype.
+"""
 
 from __future__ import annotations
 

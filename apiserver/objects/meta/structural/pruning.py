@@ -2,6 +2,8 @@
 
 x-kubernetes-preserve-unknown-fields keeps them, but unknown fields inside known ones are still removed. apiVersion, kind and
 metadata of whole objects are always kept.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/schema/pruning.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
     schema = Schema({"type": "object", "properties": {"size": {"type": "integer", "default": 1}}})
 
 This module ignores invalid keywords in a schema; `rules` reports them.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/schema (Structural).
 """
 
 from __future__ import annotations

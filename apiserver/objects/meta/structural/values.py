@@ -8,6 +8,8 @@ old object. Items of a list are compared by their keys, and only if its x-kubern
 
 As in Kubernetes, an error in a logical operator (oneOf …) has the path "<nil>", only the first error of a string is reported, and
 if a map has too many or too few properties, its values are not checked.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/validation.
 """
 
 from __future__ import annotations
@@ -96,7 +98,7 @@ def _equal_numbers(left: Any, right: Any) -> bool:
 
 
 def _wrong_type(path: str, wanted: str, value: Any) -> Cause:
-    """value: the value, or the name of its type."""
+    """The field error for a type mismatch. `value` is the value, or the name of its type."""
     text = f"{path} in body must be of type {wanted}: {shown(value)}"
     return Cause("FieldValueTypeInvalid", f"Invalid value: {shown(value)}: {text}", path)
 

@@ -1,4 +1,4 @@
-"""Requests in protobuf get the same responses as the same requests in JSON, forevery kind.
+"""Requests in protobuf get the same responses as the same requests in JSON, for every kind.
 
 The objects are random. Most of them are invalid, so that mainly error messages are compared.
 """

@@ -1,4 +1,4 @@
-"""Server-side apply forevery kind, with the objects that kube-apiserver accepted in golden_defaults.json."""
+"""Server-side apply for every kind, with the objects that kube-apiserver accepted in golden_defaults.json."""
 
 from __future__ import annotations
 

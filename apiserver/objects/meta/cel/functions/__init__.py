@@ -1,4 +1,7 @@
-"""The CEL function libraries of Kubernetes 1.37, one module for each topic, without `math` and `base64`."""
+"""The CEL function libraries of Kubernetes 1.37, one module for each topic, without `math` and `base64`.
+
+Upstream: apiserver/pkg/cel/library, and cel-go's package ext.
+"""
 
 from __future__ import annotations
 

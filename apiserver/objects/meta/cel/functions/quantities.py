@@ -106,7 +106,7 @@ def _by_schema(name: str, problem: str) -> Callable[[str], list[str]]:
 
 
 def _prefixed(check: Callable[[str], list[str]]) -> Callable[[str], list[str]]:
-    """For names to which a suffix will be added: allows a "-" at the end."""
+    """Adapts a name check to prefixes (generateName), which may end with "-"."""
     return lambda text: check(f"{text[:-1]}a" if text.endswith("-") else text)
 
 

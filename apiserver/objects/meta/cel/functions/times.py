@@ -23,7 +23,7 @@ _UNITS_NS = {
     "ns": 1, "us": 10**3, "µs": 10**3, "μs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9,
 }  # fmt: skip
 _MAX_SPAN_NS = 2**63 - 1
-"""292 years; Go's limit."""
+"""The longest duration that Go can represent: 292 years."""
 
 
 def parse_timestamp(text: str) -> Timestamp:
@@ -48,7 +48,7 @@ def timestamp_text(value: Timestamp) -> str:
 
 
 def duration_text(value: Duration) -> str:
-    """In seconds: "90.5s"."""
+    """Formats a duration in seconds, such as "90.5s"."""
     return f"{format((Decimal(int(value)) / 10**9).normalize(), 'f')}s"
 
 

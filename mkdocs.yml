@@ -29,6 +29,7 @@ markdown_extensions:
       toc_depth: 3
 
 plugins:
+  - meta
   - search
   - mkdocstrings:
       handlers:

@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
     from kvcluster.client.errors import ClientClosedError, RpcError, UnavailableError, error_of, is_retryable
     from kvcluster.client.interface import (
-        KV,
         Client,
         Compare,
         DeleteOp,

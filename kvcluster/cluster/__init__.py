@@ -21,7 +21,7 @@ from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from kvcluster.cluster.aio import AsyncCluster
-    from kvcluster.cluster.compactor import Compactor, build_compactor, run_compactor
+    from kvcluster.cluster.compactor import build_compactor, run_compactor
     from kvcluster.cluster.processes import BASE_PORT, OWN_FLAGS, ProcessCluster
     from kvcluster.cluster.status import MemberStatus, client_status, cluster_status, describe_alarms, describe_disks
     from kvcluster.cluster.sync import Cluster

@@ -25,4 +25,4 @@ from kvcluster.wire.method import (
     ServerStreamHandler,
     ServiceCall,
 )
-from kvcluster.wire.server import ServerCall, ServerConnection
+from kvcluster.wire.server import ServerConnection

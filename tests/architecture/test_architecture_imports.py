@@ -26,9 +26,8 @@ RARELY_NEEDED = {
 EXTRAS = (
     "apiserver.dashboard", "apiserver.nodes.kubelet", "apiserver.nodes.proxy", "apiserver.nodes.devices",
     "apiserver.nodes.runtimes.cri", "apiserver.nodes.runtimes.process", "apiserver.nodes.runtimes.node_network",
-    "apiserver.scheduler.devices",
 )  # fmt: skip
-"""Real nodes, devices and the dashboard."""
+"""Real nodes, their device drivers, and the dashboard."""
 
 START_A_CLUSTER = """
 import asyncio, sys

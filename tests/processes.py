@@ -19,7 +19,7 @@ from tests.waiting import WAIT_S
 
 needs_nftables = pytest.mark.skipif("nftables" in missing_packages("process"), reason="nftables is not installed")
 """For tests of Services on real nodes."""
-_UNUSED_PLUGINS = ("cacheprovider", "randomly", "schemathesis", "anyio", "hypothesispytest")
+_UNUSED_PLUGINS = ("cacheprovider", "randomly", "schemathesis", "anyio", "hypothesispytest", "platformdirs")
 """Most of these plugins take longer to load than the tests take to run."""
 
 RUN_PYTEST = (sys.executable, "-m", "pytest", "-q", *(f"-pno:{name}" for name in _UNUSED_PLUGINS))

@@ -147,7 +147,7 @@ class MemoryStorage(LogStorage):
     def __init__(self, voters: Iterable[int] = (), learners: Iterable[int] = ()) -> None:
         # Entry i is at `_entries[i - _first]`, so an append is one list.extend, and a compaction one `del`.
         # `_previous_term` is the term of entry _first - 1, which the check of the next append needs.
-        self.wants_snapshot = False
+        self.wants_snapshot: bool = False
         voters = tuple(voters)
         self._conf_state = build_conf_state(voters, learners) if voters else ConfState()
         self._hard_state = HardState()

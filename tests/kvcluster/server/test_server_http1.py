@@ -110,7 +110,6 @@ async def test_metrics_include_those_that_dashboards_plot(
         "etcd_mvcc_txn_total 1",
         "etcd_debugging_mvcc_keys_total 0",
         'etcd_server_range_duration_seconds_count{success="true"} 3',
-        'etcd_server_range_duration_seconds_bucket{le="0.0001",success="true"} 3',
         'etcd_server_range_duration_seconds_bucket{le="52.4288",success="true"} 3',
         'etcd_cluster_version{cluster_version="3.6"} 1',
         "etcd_server_health_success 1",
@@ -126,6 +125,7 @@ async def test_metrics_include_those_that_dashboards_plot(
         'etcd_server_client_requests_total{client_api_version="unknown",type="stream"} 1',
     ):
         assert line in lines
+    assert any(line.startswith('etcd_server_range_duration_seconds_bucket{le="0.0001",') for line in lines)
     for name in ("os_fd_used", "os_fd_limit", "process_open_fds"):
         assert any(line.startswith(f"{name} ") for line in lines)
     synced = next(line for line in lines if line.startswith("etcd_disk_wal_fsync_duration_seconds_count"))

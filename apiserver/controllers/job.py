@@ -53,6 +53,7 @@ class JobController(PodOwnerController):
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
         self._released: set[str] = set()  # UIDs of pods whose finalizer is removed, but still in the cache
         self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
+        self._replaced: dict[str, set[str]] = {}  # by Job UID: the resourceVersions that status writes have replaced
 
     def _delay_s(self, owner: Object) -> float:
         return 10 * batch_period_s(owner["spec"].get("parallelism") or 0)
@@ -69,6 +70,7 @@ class JobController(PodOwnerController):
     def _owner_deleted(self, owner: Object) -> None:
         super()._owner_deleted(owner)
         self._backoffs.pop(owner["metadata"]["uid"], None)
+        self._replaced.pop(owner["metadata"]["uid"], None)
         for pod in self._pods.owned_by(owner["metadata"]["uid"]):
             self._release_orphan(pod)
 
@@ -108,6 +110,10 @@ class JobController(PodOwnerController):
             return
         if cached["spec"].get("managedBy", MANAGER) != MANAGER:
             return
+        if cached["metadata"]["resourceVersion"] in self._replaced.get(cached["metadata"]["uid"], ()):
+            # The cache lacks our last write, so pods that it has counted would be created again. Its event will follow.
+            return
+        self._replaced.pop(cached["metadata"]["uid"], None)
         if is_finished(cached):
             for pod in self._pods.owned_by(cached["metadata"]["uid"]):
                 if _is_tracked(pod):
@@ -200,7 +206,11 @@ class JobController(PodOwnerController):
         status = {name: value for name, value in job["status"].items() if value or name in _POINTERS}
         if without_zeros(status) != without_zeros(before):
             with ignoring("NotFound"):
-                return await self._client.update_status(JOBS, {**job, "status": status})
+                stored = await self._client.update_status(JOBS, {**job, "status": status})
+                version = job["metadata"]["resourceVersion"]
+                if stored["metadata"]["resourceVersion"] != version:
+                    self._replaced.setdefault(job["metadata"]["uid"], set()).add(version)
+                return stored
         return job
 
     async def _release_one(self, key: str) -> None:

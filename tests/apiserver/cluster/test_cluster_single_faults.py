@@ -295,6 +295,18 @@ def test_no_outage_changes_the_final_state(
     assert not damages, "\n" + "\n".join(damages)
 
 
+@pytest.mark.parametrize(
+    "spot", [Spot("kubelet", "patch", "pods/status", 9), Spot("kube-controller-manager", "update", "jobs/status", 9)]
+)
+def test_a_stale_job_in_the_cache_creates_no_extra_pod(runner: asyncio.Runner, cluster: AsyncLocalCluster, spot: Spot):
+    """After the watches have expired, the informer of pods can recover before that of Jobs."""
+
+    async def compare() -> str:
+        return await find_difference(cluster, devices, await run(cluster, devices), "watches expire", spot)
+
+    assert runner.run(compare()) == ""
+
+
 @pytest.mark.parametrize("outage", OUTAGES)
 def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster: AsyncLocalCluster, outage: str):
     """Only an outage of the nodes themselves may make them unready for a while."""

@@ -87,6 +87,8 @@ def _value(found: Optional) -> Any:
 
 
 def _unwrap(found: list[Optional]) -> list[Any]:
+    if any(each.__class__ is not Optional for each in found):  # the items of a dyn list are not type-checked
+        raise TypeError
     return [each.value for each in found if each is not NONE]
 
 

@@ -58,7 +58,8 @@ def test_no_page_installs_the_project_from_pypi():
 
 
 @pytest.mark.slow
-def test_readme_and_tutorial_work_from_the_top(tmp_path: Path):
+def test_readme_and_tutorial_work_from_the_top(tmp_path_factory: pytest.TempPathFactory):
+    tmp_path = tmp_path_factory.mktemp("new")  # short: the README's command needs the store's Unix socket in the clone
     clone = copy_repository(tmp_path / "kvcluster")
     environment = clean_environment(tmp_path / "home")
     up, in_another_terminal = list_commands(clone / "README.md")[:2]

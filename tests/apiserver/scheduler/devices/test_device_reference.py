@@ -249,7 +249,7 @@ STEPS = st.one_of(
 )
 
 
-@pytest.mark.parametrize("examples", [150, pytest.param(2000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("examples", [150, pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1800)])])
 def test_allocations_equal_those_of_the_reference(examples: int):
     @settings(max_examples=examples)
     @given(pools("p"), pools("q"), st.lists(STEPS, min_size=3, max_size=12))

@@ -1,6 +1,8 @@
 """The catalog of built-in kinds: all resources that Kubernetes 1.37 serves by default.
 
 To add a kind, write its module and add the module's name to MODULES.
+
+Upstream: pkg/controlplane/instance.go (the enabled resources and their storage providers).
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ MODULES = {
     "scheduling": "priority_class",
     "storage": "csi_driver csi_node csi_storage_capacity storage_class volume_attachment volume_attributes_class",
 }
-"""{directory: its modules that declare a RESOURCE, or RESOURCES}"""
+"""Maps each directory to its modules that declare a RESOURCE or RESOURCES."""
 
 
 def _resources(name: str) -> tuple[Resource, ...]:

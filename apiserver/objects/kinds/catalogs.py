@@ -2,6 +2,8 @@
 
 `builtin.catalog` has the built-in resources. When custom resources are added, the server creates a new Catalog. A
 catalog is immutable, so it also caches the discovery and OpenAPI documents.
+
+Upstream: apimachinery/pkg/api/meta/restmapper.go.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ _STABILITY = {"": 3, "beta": 2, "alpha": 1}
 
 
 def version_order(name: str) -> tuple[Any, ...]:
-    """The sort key of a version. The preferred version comes first."""
+    """Returns the sort key of a version. The preferred version sorts first."""
     found = _KUBE_LIKE.fullmatch(name)
     if found is None:
         return (1, name)
@@ -48,8 +50,10 @@ GROUPS = {
     "flowcontrol.apiserver.k8s.io": 16100,
     "storagemigration.k8s.io": 15800,
 }
-"""The groups of Kubernetes, in the order in which kube-apiserver lists them, with the groupPriorityMinimum of their APIServices.
-If several groups have the same short name, kubectl uses the first."""
+"""The built-in API groups in kube-apiserver's discovery order, with the groupPriorityMinimum of their APIServices.
+
+If several groups have the same short name, kubectl uses the first.
+"""
 
 
 class Catalog:
@@ -69,18 +73,18 @@ class Catalog:
         }
         for resource in sorted(self._resources, key=lambda r: r.plural):
             self._by_group_version[resource.group, resource.version].append(resource)
-        self.documents: dict[str, object] = {}  # cached by http/discovery.py and openapi.py
+        self.documents: dict[str, object] = {}  # the cache of discovery and OpenAPI documents
 
-    def joined_by(self, others: Iterable[Resource]) -> Catalog:
+    def joined_by(self, custom_resources: Iterable[Resource]) -> Catalog:
         """Returns a catalog that also has these custom resources, except those in a group version of this catalog.
 
         If two have the same name, the first wins: two API servers can accept conflicting CRDs concurrently.
         """
-        more: dict[tuple[str, str, str], Resource] = {}
-        for resource in others:
+        by_kind: dict[tuple[str, str, str], Resource] = {}
+        for resource in custom_resources:
             if not self.serves(resource.group, resource.version):
-                more.setdefault((resource.group, resource.version, resource.kind), resource)
-        found = {(each.group, each.version, each.plural): each for each in reversed(more.values())}
+                by_kind.setdefault((resource.group, resource.version, resource.kind), resource)
+        found = {(each.group, each.version, each.plural): each for each in reversed(by_kind.values())}
         custom = sorted(found.values(), key=lambda each: (each.group, version_order(each.version), each.plural))
         return Catalog((*self._resources, *custom))
 
@@ -95,17 +99,17 @@ class Catalog:
         return self._by_kind.get((group, version, kind))
 
     def serves(self, group: str, version: str) -> bool:
-        """Whether the group version has any resource. Called for every request."""
+        """Returns whether the group version has any resource. Called for every request."""
         return (group, version) in self._by_group_version
 
     def resources(self, group: str | None = None, version: str | None = None) -> Sequence[Resource]:
-        """All resources, or those of a group or group version, ordered by group, version and name."""
+        """Returns all resources, or those of a group or group version, ordered by group, version and name."""
         if version is not None:
             return self._by_group_version.get((group or "", version), ())
         return [each for (name, _), found in self._by_group_version.items() if group in (None, name) for each in found]
 
     def groups(self) -> Sequence[tuple[str, tuple[str, ...]]]:
-        """(group, versions) of each group, in the order of Kubernetes. The first version is the preferred one."""
+        """Returns (group, versions) for each group, in Kubernetes' order. The first version is the preferred one."""
         return self._groups
 
 
@@ -113,6 +117,6 @@ def _order_groups(resources: Sequence[Resource]) -> list[tuple[str, tuple[str, .
     versions: dict[str, dict[str, None]] = {}
     for resource in resources:
         versions.setdefault(resource.group, {})[resource.version] = None
-    known = [group for group in GROUPS if group in versions]
-    others = sorted(group for group in versions if group not in GROUPS)
-    return [(group, tuple(versions[group])) for group in (*known, *others)]
+    builtin_groups = [group for group in GROUPS if group in versions]
+    custom = sorted(group for group in versions if group not in GROUPS)
+    return [(group, tuple(versions[group])) for group in (*builtin_groups, *custom)]

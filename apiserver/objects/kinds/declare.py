@@ -2,8 +2,11 @@
 
     RESOURCE = declare("apps/v1 daemonsets", table=table_of(NAME, AGE), tracks_generation=True, defaults=_default)
 
-Kind, scope, verbs, short names, categories and subresources come from `resources.json`, which `make kinds` generates from
+Kind, scope, verbs, short names, categories and subresources come from `resources.json`, which `make kinds` generates
+from
 published packages. All other arguments are fields of `Resource`; strategy.py has the default hooks.
+
+Upstream: the rest.Storage and strategy of each resource in pkg/registry.
 """
 
 from __future__ import annotations
@@ -32,8 +35,8 @@ _ANY_FINALIZER = frozenset((
 
 @lru_cache(maxsize=1)
 def _discovery() -> dict[str, dict[str, Any]]:
-    text = files("apiserver.objects.kinds").joinpath("resources.json").read_bytes()
-    resources: dict[str, dict[str, Any]] = orjson.loads(text)["resources"]
+    content = files("apiserver.objects.kinds").joinpath("resources.json").read_bytes()
+    resources: dict[str, dict[str, Any]] = orjson.loads(content)["resources"]
     return resources
 
 
@@ -46,7 +49,7 @@ def declare(
     validate: Callable[[Object], Causes] = no_causes,
     validate_update: Callable[[Object, Object], Causes] = no_update_causes,
     any_finalizer: bool = False,
-    **special: Any,
+    **overrides: Any,
 ) -> Resource:
     """Builds the Resource of a built-in kind.
 
@@ -64,37 +67,37 @@ def declare(
     """
     group_version, _, plural = name.partition(" ")
     group, _, version = group_version.rpartition("/")
-    known = _discovery()[name]
+    discovery = _discovery()[name]
     subresources = tuple(
         Subresource(sub, kind, tuple(verbs), sub_group, sub_version)
-        for sub, (kind, verbs, sub_group, sub_version) in known.get("subresources", {}).items()
+        for sub, (kind, verbs, sub_group, sub_version) in discovery.get("subresources", {}).items()
     )
-    namespaced = known.get("namespaced", False)
+    namespaced = discovery.get("namespaced", False)
     fields: dict[str, Any] = {
-        "kind": known["kind"],
-        "singular": known["singular"],
+        "kind": discovery["kind"],
+        "singular": discovery["singular"],
         "namespaced": namespaced,
-        "verbs": tuple(known["verbs"]),
-        "short_names": tuple(known.get("shortNames", ())),
-        "categories": tuple(known.get("categories", ())),
+        "verbs": tuple(discovery["verbs"]),
+        "short_names": tuple(discovery.get("shortNames", ())),
+        "categories": tuple(discovery.get("categories", ())),
         "subresources": subresources,
-        "has_status": "status" in known.get("subresources", {}),
-        "schema_name": f"{group.partition('.')[0] or 'core'}.{version}.{known['kind']}",
+        "has_status": "status" in discovery.get("subresources", {}),
+        "schema_name": f"{group.partition('.')[0] or 'core'}.{version}.{discovery['kind']}",
         "storage_prefix": f"/registry/{storage_name or plural}",
         "columns": table.columns,
         "row": table.row,
         "validate": Validator(validate, check_name, namespaced, any_finalizer or group in _ANY_FINALIZER),
         "validate_update": update_validator(validate_update),
     }
-    unused = disabled_fields(known["kind"])
+    unused = disabled_fields(discovery["kind"])
     if unused:
-        special["prepare_create"] = drop_on_create(special.get("prepare_create", drop_status), unused)
-        special["prepare_update"] = drop_on_update(special.get("prepare_update", keep_status), unused)
-        prepare_status = special.get("prepare_status_update", replace_status)
-        special["prepare_status_update"] = drop_on_update(prepare_status, unused)
-    if "hub" in special:
-        stored: Resource = special["hub"].resource
-        to_hub = special["hub"].to_hub
+        overrides["prepare_create"] = drop_on_create(overrides.get("prepare_create", drop_status), unused)
+        overrides["prepare_update"] = drop_on_update(overrides.get("prepare_update", keep_status), unused)
+        prepare_status = overrides.get("prepare_status_update", replace_status)
+        overrides["prepare_status_update"] = drop_on_update(prepare_status, unused)
+    if "hub" in overrides:
+        stored: Resource = overrides["hub"].resource
+        to_hub = overrides["hub"].to_hub
         fields["columns"], fields["row"] = stored.columns, lambda obj, now: stored.row(to_hub(deep_copy(obj)), now)
         fields["storage_prefix"], fields["lifetime_s"] = stored.storage_prefix, stored.lifetime_s
-    return Resource(group=group, version=version, plural=plural, **{**fields, **special})
+    return Resource(group=group, version=version, plural=plural, **{**fields, **overrides})

@@ -5,6 +5,8 @@
 A body may omit apiVersion and kind; values other than the resource's are rejected. Unknown and duplicate fields are
 dropped. The query parameter fieldValidation decides how they are reported: Ignore (not at all), Warn (in Warning
 headers; the default) or Strict (BadRequest). A value of a wrong type is always a BadRequest.
+
+Upstream: apiserver/pkg/endpoints/handlers/create.go, apimachinery/pkg/runtime/serializer/json.
 """
 
 from __future__ import annotations
@@ -50,9 +52,9 @@ def decode_body(
     field_validation: str = WARN,
     known: dict[str, Any] | None = None,
 ) -> Body:
-    """Decodes the body of a create or an update of the resource. Raises BadRequest, or RequestEntityTooLarge.
+    """Decodes the body of a create or an update of the resource. Raises BadRequest or RequestEntityTooLarge.
 
-    known: the stored object, see `decode_object`.
+    `known` is the stored object, as in `decode_object`.
     """
     decoded = decode_body_of(
         body, resource.schema, resource.group, resource.version, resource.kind,
@@ -88,7 +90,7 @@ def decode_body_of(
 ) -> Body:
     """Decodes a body whose type is not that of a resource, such as Eviction and Scale. Raises BadRequest.
 
-    also: other versions of the type that are accepted.
+    `also` lists other accepted versions of the type.
     """
     parsed = (decode_yaml if yaml else decode_json)(body, kind)
     obj = parsed.obj
@@ -110,14 +112,14 @@ def decode_object(
     is_custom: bool = False,
     known: dict[str, Any] | None = None,
 ) -> list[str]:
-    """Converts a parsed object (a body, or the result of a patch) to canonical form in place; returns the warnings.
+    """Converts a parsed body or the result of a patch to canonical form in place. Returns the warnings.
 
-    parsed: the parsed body, or the duplicate fields of the patch. known: the object before the change, in canonical form; its
-    values replace equal ones of `obj`, which are not checked again. Raises BadRequest.
+    `parsed` is the parsed body, or the duplicate fields of the patch. `known` is the object before the change, in
+    canonical form; its values replace equal ones of `obj`, which are not checked again. Raises BadRequest.
     """
     metadata = obj.get("metadata")
     if isinstance(metadata, dict) and metadata.get("managedFields") == []:
-        # Removes all entries; an empty list would be dropped and change nothing.
+        # [{}] clears all entries. An empty list would be dropped and change nothing.
         obj["metadata"] = {**metadata, "managedFields": [{}]}
     unknown = _decode(obj, schema, version, kind, known)
     if field_validation == IGNORE:
@@ -128,15 +130,16 @@ def decode_object(
     problems = _problems(unknown, parsed, is_custom=is_custom)
     if (problems or lines) and field_validation == STRICT:
         yaml_errors = ["yaml: unmarshal errors:" + "".join(f"\n  {line}" for line in lines)] if lines else []
-        text = f"strict decoding error: {', '.join((*yaml_errors, *problems))}"
-        raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {text}')
+        message = f"strict decoding error: {', '.join((*yaml_errors, *problems))}"
+        raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {message}')
     return [*lines, *problems]
 
 
 def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custom: bool) -> list[str]:
-    """Messages for duplicate and unknown fields, in the order in which Kubernetes reports them.
+    """Returns messages for duplicate and unknown fields, in the order in which Kubernetes reports them.
 
-    For a built-in kind, this is their order in the JSON body, and duplicates inside of unknown fields are not reported. For
+    For a built-in kind, this is their order in the JSON body, and duplicates inside of unknown fields are not reported.
+    For
     custom resources and patches, duplicate fields come first.
     """
     if not isinstance(parsed, Decoded) or is_custom or not parsed.duplicates:
@@ -148,7 +151,7 @@ def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custo
     for path in parsed.duplicates:
         if not any(path == each or path.startswith((f"{each}.", f"{each}[")) for each in unknown):
             found.append((places[f"{path} again"], f'duplicate field "{path}"'))
-    return [text for _, text in sorted(found)]
+    return [message for _, message in sorted(found)]
 
 
 def _decode(

@@ -1,6 +1,8 @@
 """The values of Kubernetes' string enums, for validation and for `kubectl explain`.
 
-They are in the order of Kubernetes' error messages. Upstream: the constants of the types that k8s.io/api marks as enum.
+They are in the order of Kubernetes' error messages.
+
+Upstream: the constants of the types that k8s.io/api marks as enum.
 """
 
 from __future__ import annotations
@@ -57,11 +59,11 @@ _ENUMS = {
     "v1.UnsatisfiableConstraintAction": "DoNotSchedule ScheduleAnyway",
     "v1.VolumeBindingMode": "Immediate WaitForFirstConsumer",
 }
-_VALUES = {name: tuple(text.split()) for name, text in _ENUMS.items()}
+_VALUES = {name: tuple(values.split()) for name, values in _ENUMS.items()}
 
 
 def enum(go_name: str) -> tuple[str, ...]:
-    """The values of a type, given Go's name of it, such as "v1.RestartPolicy". Raises KeyError if it is not in the table."""
+    """Returns the values of an enum, given its Go name, such as "v1.RestartPolicy". Raises KeyError if it is unknown."""
     return _VALUES[go_name]
 
 

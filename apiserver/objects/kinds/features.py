@@ -27,7 +27,7 @@ _DEVICE_CLAIM = (
     "devices.requests.*.exactly.derivedAttributes",
     "devices.requests.*.firstAvailable.*.derivedAttributes",
 )
-_OFF: Mapping[str, tuple[str, ...]] = {
+_DISABLED: Mapping[str, tuple[str, ...]] = {
     "CSIDriver": ("spec.preventPodSchedulingIfMissing",),
     "EndpointSlice": ("endpoints.*.deprecatedTopology",),  # replaced by nodeName and zone
     "Lease": ("spec.strategy", "spec.preferredHolder"),
@@ -45,20 +45,20 @@ _OFF: Mapping[str, tuple[str, ...]] = {
         *(f"spec.devices.*.attributes.*.{kind}" for kind in ("bools", "ints", "strings", "versions")),
     ),
 }
-"""{kind: paths of fields; "*" stands for all items of a list or map}"""
+"""Maps each kind to the paths of its disabled fields. "*" stands for all items of a list or map."""
 
 
 def disabled_fields(kind: str) -> tuple[tuple[str, ...], ...]:
-    """The paths of the kind's fields whose feature gates are disabled."""
+    """Returns the paths of the kind's fields whose feature gates are disabled."""
     pod = _POD_SPECS.get(kind)
-    paths = (*_OFF.get(kind, ()), *((f"{pod}.{field}" for field in _POD_FIELDS) if pod else ()))
+    paths = (*_DISABLED.get(kind, ()), *((f"{pod}.{field}" for field in _POD_FIELDS) if pod else ()))
     return tuple(tuple(path.split(".")) for path in paths)
 
 
 def drop_on_create(
     prepare: Callable[[Object], None], disabled: tuple[tuple[str, ...], ...]
 ) -> Callable[[Object], None]:
-    """A prepare_create hook that also drops the disabled fields."""
+    """Returns a prepare_create hook that also drops the disabled fields."""
 
     def hook(obj: Object) -> None:
         for path in disabled:
@@ -71,7 +71,7 @@ def drop_on_create(
 def drop_on_update(
     prepare: Callable[[Object, Object], None], disabled: tuple[tuple[str, ...], ...]
 ) -> Callable[[Object, Object], None]:
-    """A prepare_update hook that also drops the disabled fields, unless the old object has them."""
+    """Returns a prepare_update hook that also drops the disabled fields, unless the old object has them."""
 
     def hook(obj: Object, old: Object) -> None:
         for path in disabled:
@@ -83,7 +83,7 @@ def drop_on_update(
 
 
 def _drop(obj: Object, path: tuple[str, ...]) -> None:
-    """A `lifecycle` that has no other field is removed, too."""
+    """Removes the field at `path`. A `lifecycle` that becomes empty is removed too."""
     for holder in _holders(obj, path):
         if holder.pop(path[-1], None) is not None and not holder and path[-2] == "lifecycle":
             _drop(obj, path[:-1])
@@ -94,7 +94,7 @@ def _has(obj: Object, path: tuple[str, ...]) -> bool:
 
 
 def _holders(obj: Object, path: tuple[str, ...]) -> list[Object]:
-    """The objects that can have the last field of the path."""
+    """Returns the objects that may contain the last field of the path."""
     found: list[Any] = [obj]
     for step in path[:-1]:
         if step == "*":

@@ -2,7 +2,7 @@
 
 Each function takes a value and its field path, and returns its errors; an empty list means that the value is valid.
 
-Upstream, including the messages: apimachinery util/validation, pkg/apis/core/validation.
+Upstream, including the messages: apimachinery/pkg/util/validation, pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.meta import (
-    IP_TEXT,
+    INVALID_IP,
     Object,
     check_dns1123_label,
     check_dns1123_subdomain,
@@ -50,7 +50,7 @@ MAX_INT32 = 2**31 - 1
 _PERCENT = re.compile("[0-9]+%")
 _URL_PATH = re.compile(r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+")
 _REASON = re.compile("[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
-_REASON_TEXT = (
+_REASON_MESSAGE = (
     "a condition reason must start with alphabetic character, optionally followed by a string of alphanumeric characters or "
     "'_,:', and must end with an alphanumeric character or '_' (e.g. 'my_name',  or 'MY_NAME',  or 'MyName',  or "
     f"'ReasonA,ReasonB',  or 'ReasonA:ReasonB', regex used for validation is '{_REASON.pattern}')"
@@ -82,9 +82,9 @@ def each(items: Iterable[Any] | None, path: str, check: Callable[[Any, str], Cau
 
 
 def as_go_struct(obj: Object, **fields: Any) -> Object:
-    """The object as error messages show a Go struct: with all fields, and capitalized field names.
+    """Returns the object as error messages show a Go struct: with all fields, and capitalized field names.
 
-    fields: the field names in Go's order, with their zero values.
+    `fields` holds the field names in Go's order, with their zero values.
     """
     return {name[0].upper() + name[1:]: obj.get(name, value) for name, value in fields.items()}
 
@@ -113,13 +113,13 @@ def csi_driver(name: str, path: str) -> list[Cause]:
     return causes + [invalid(path, name, why) for why in check_dns1123_subdomain(name.lower())]
 
 
-def domain_path(text: str, path: str) -> list[Cause]:
+def domain_path(value: str, path: str) -> list[Cause]:
     """Validates a domain-prefixed path, such as "acme.io/foo"."""
-    domain, _, rest = text.partition("/")
-    if not text:
+    domain, _, rest = value.partition("/")
+    if not value:
         return [missing(path)]
     if not domain or not rest:
-        return [invalid(path, text, 'must be a domain-prefixed path (such as "acme.io/foo")')]
+        return [invalid(path, value, 'must be a domain-prefixed path (such as "acme.io/foo")')]
     causes = [invalid(path, domain, why) for why in check_dns1123_subdomain(domain)]
     if not _URL_PATH.fullmatch(rest):
         causes.append(invalid(path, rest, f"Invalid path (regex used for validation is '{_URL_PATH.pattern}')"))
@@ -160,9 +160,15 @@ def port(value: int | str, path: str) -> list[Cause]:
 def choice(
     value: Any, path: str, choices: Iterable[str], why: str = "", *, optional: bool = False, nullable: bool = False
 ) -> list[Cause]:
-    """Validates an enum, whose choices are in the order of Kubernetes' messages. why: the detail if the value is missing.
+    """Validates an enum.
 
-    optional: it may be missing or empty. nullable: it may be missing; an empty value is not supported.
+    Args:
+        value: The field's value.
+        path: The field's path.
+        choices: The supported values, in the order of Kubernetes' messages.
+        why: The error detail for a missing value.
+        optional: Whether the value may be missing or empty.
+        nullable: Whether the value may be missing. An empty value is then unsupported.
     """
     if value is None or (value == "" and not nullable):
         return [] if optional or nullable else [missing(path, why)]
@@ -185,36 +191,36 @@ def at_most_100_percent(value: int | str | None, path: str) -> list[Cause]:
 
 
 def percent_value(value: int | str | None) -> int:
-    """The number, or the percentage as a number. 0 for an invalid percentage."""
+    """Returns the number, or the percentage as a number. An invalid percentage gives 0."""
     if isinstance(value, str):
         return int(min(float(value[:-1]), MAX_INT32)) if _PERCENT.fullmatch(value) else 0
     return value or 0
 
 
-def ip(text: str, path: str, *, special: bool = True, is_canonical: bool = False) -> list[Cause]:
+def ip(value: str, path: str, *, special: bool = True, is_canonical: bool = False) -> list[Cause]:
     """Validates an IP address.
 
-    special: whether it may be a loopback, link-local or unspecified address. is_canonical: see `ip_problem`.
+    `special` allows loopback, link-local and unspecified addresses. `is_canonical` is passed to `ip_problem`.
     """
-    problem = ip_problem(text, is_canonical=is_canonical)
+    problem = ip_problem(value, is_canonical=is_canonical)
     if problem:
-        return [invalid(path, text, problem)]
+        return [invalid(path, value, problem)]
     if special:
         return []
-    address, causes = parse_ip(text), []
+    address, causes = parse_ip(value), []
     if address.is_unspecified:
-        causes.append(invalid(path, text, f"may not be unspecified ({text})"))
+        causes.append(invalid(path, value, f"may not be unspecified ({value})"))
     if address.is_loopback:
-        causes.append(invalid(path, text, "may not be in the loopback range (127.0.0.0/8, ::1/128)"))
+        causes.append(invalid(path, value, "may not be in the loopback range (127.0.0.0/8, ::1/128)"))
     if address.is_link_local:
-        causes.append(invalid(path, text, "may not be in the link-local range (169.254.0.0/16, fe80::/10)"))
+        causes.append(invalid(path, value, "may not be in the link-local range (169.254.0.0/16, fe80::/10)"))
     if address.is_multicast and address in _LINK_LOCAL_MULTICAST[address.version]:
-        causes.append(invalid(path, text, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)"))
+        causes.append(invalid(path, value, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)"))
     return causes
 
 
 def no_ip(host: str, path: str) -> list[Cause]:
-    is_ip = ip_problem(host) != IP_TEXT  # also one that is not allowed elsewhere
+    is_ip = ip_problem(host) != INVALID_IP  # includes addresses that strict validation rejects
     return [invalid(path, host, "must be a DNS name, not an IP address")] if is_ip else []
 
 
@@ -224,42 +230,42 @@ _LINK_LOCAL_MULTICAST: dict[int, Any] = {
 }
 
 
-def cidr(text: str, path: str) -> list[Cause]:
-    problem = cidr_problem(text)
-    return [invalid(path, text, problem)] if problem else []
+def cidr(value: str, path: str) -> list[Cause]:
+    problem = cidr_problem(value)
+    return [invalid(path, value, problem)] if problem else []
 
 
-def find_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
-    """The network of a CIDR; None if it is invalid."""
+def find_network(value: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+    """Returns the network of a CIDR, or None if it is invalid."""
     try:
-        return parse_cidr(text).network
+        return parse_cidr(value).network
     except ValueError:
         return None
 
 
-def quantity(amount: Any, path: str) -> list[Cause]:
-    return [invalid(path, amount, NOT_NEGATIVE)] if parse_quantity(amount) < 0 else []
+def quantity(value: Any, path: str) -> list[Cause]:
+    return [invalid(path, value, NOT_NEGATIVE)] if parse_quantity(value) < 0 else []
 
 
-def positive_quantity(amount: Any, path: str) -> list[Cause]:
-    return [invalid(path, amount, POSITIVE)] if parse_quantity(amount) <= 0 else []
+def positive_quantity(value: Any, path: str) -> list[Cause]:
+    return [invalid(path, value, POSITIVE)] if parse_quantity(value) <= 0 else []
 
 
-def descending_path(text: str, path: str) -> list[Cause]:
+def descending_path(value: str, path: str) -> list[Cause]:
     """Validates a relative path that must not leave its directory."""
-    causes = [invalid(path, text, "must be a relative path")] if text.startswith("/") else []
-    return causes + no_backsteps(text, path)
+    causes = [invalid(path, value, "must be a relative path")] if value.startswith("/") else []
+    return causes + no_backsteps(value, path)
 
 
-def no_backsteps(text: str, path: str) -> list[Cause]:
-    return [invalid(path, text, "must not contain '..'")] if ".." in text.split("/") else []
+def no_backsteps(value: str, path: str) -> list[Cause]:
+    return [invalid(path, value, "must not contain '..'")] if ".." in value.split("/") else []
 
 
-def file_path(text: str, path: str) -> list[Cause]:
+def file_path(value: str, path: str) -> list[Cause]:
     """Validates the path of a file in a volume that the kubelet fills. Names that begin with two dots are reserved."""
-    causes = descending_path(text, path)
-    if text.startswith("..") and not text.startswith("../") and text != "..":
-        causes.append(invalid(path, text, "must not start with '..'"))
+    causes = descending_path(value, path)
+    if value.startswith("..") and not value.startswith("../") and value != "..":
+        causes.append(invalid(path, value, "must not start with '..'"))
     return causes
 
 
@@ -268,7 +274,7 @@ def unchanged(new: Any, path: str, old: Any) -> list[Cause]:
 
 
 def never_change(*paths: str) -> Callable[[Object, Object], list[Cause]]:
-    """A validate_update hook that rejects changes of these fields."""
+    """Returns a validate_update hook that rejects changes of these fields."""
 
     def validate(obj: Object, old: Object) -> list[Cause]:
         return [cause for path in paths for cause in unchanged(find_field(obj, path), path, find_field(old, path))]
@@ -277,7 +283,7 @@ def never_change(*paths: str) -> Callable[[Object, Object], list[Cause]]:
 
 
 def frozen(new: Any, path: str, old: Any, why: str) -> list[Cause]:
-    """Like `unchanged`, but the cause is Forbidden with the message `why`."""
+    """Rejects a change like `unchanged`, but with a Forbidden cause and the message `why`."""
     return [] if new == old else [forbidden(path, why)]
 
 
@@ -286,8 +292,8 @@ def conditions(items: Iterable[Object] | None, path: str) -> list[Cause]:
     causes: list[Cause] = []
     seen: set[str] = set()
     for index, condition in enumerate(items or ()):
-        where, kind, reason = f"{path}[{index}]", condition.get("type", ""), condition.get("reason", "")
-        causes += unique(kind, f"{where}.type", seen) + label_name(kind, f"{where}.type")
+        where, condition_type, reason = f"{path}[{index}]", condition.get("type", ""), condition.get("reason", "")
+        causes += unique(condition_type, f"{where}.type", seen) + label_name(condition_type, f"{where}.type")
         causes += choice(condition.get("status", ""), f"{where}.status", ("False", "True", "Unknown"))
         causes += not_negative(condition.get("observedGeneration"), f"{where}.observedGeneration")
         if not condition.get("lastTransitionTime"):
@@ -295,7 +301,7 @@ def conditions(items: Iterable[Object] | None, path: str) -> list[Cause]:
         if not reason:
             causes.append(missing(f"{where}.reason", "must be set"))
         elif not _REASON.fullmatch(reason):
-            causes.append(invalid(f"{where}.reason", reason, _REASON_TEXT))
+            causes.append(invalid(f"{where}.reason", reason, _REASON_MESSAGE))
         for field, limit in (("reason", 1024), ("message", 32 * 1024)):
             if len(condition.get(field, "")) > limit:
                 causes.append(too_long(f"{where}.{field}", limit))

@@ -1,4 +1,7 @@
-"""The addresses of the load balancer in the status of a Service or Ingress."""
+"""The addresses of the load balancer in the status of a Service or Ingress.
+
+Upstream: pkg/apis/core/validation (ValidateLoadBalancerStatus), pkg/printers/internalversion.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ def load_balancer_entries(obj: Object) -> list[Object]:
 
 
 def load_balancer_addresses(obj: Object) -> list[str]:
-    """IP addresses and host names, each once, for `kubectl get`."""
+    """Returns the distinct IP addresses and hostnames, for `kubectl get`."""
     return sorted({entry.get("ip") or entry.get("hostname") or "" for entry in load_balancer_entries(obj)} - {""})
 
 

@@ -1,6 +1,6 @@
 """Validates ObjectMeta. The rules are the same for every kind, except for the name.
 
-Upstream: apimachinery api/validation/objectmeta.go.
+Upstream: apimachinery/pkg/api/validation/objectmeta.go.
 """
 
 from __future__ import annotations
@@ -30,16 +30,17 @@ _STANDARD_FINALIZERS = ("kubernetes", "orphan", "foregroundDeletion")
 
 
 def check_path_segment(name: str) -> list[str]:
-    """The rule for names of any characters that fit into a segment of a URL path, such as "system:node"."""
+    """Returns the errors of a name that only has to be a valid URL path segment, such as "system:node"."""
     if name in (".", ".."):
         return [f"may not be '{name}'"]
     return [f"may not contain '{char}'" for char in "/%" if char in name]
 
 
 class Validator:
-    """A `validate` hook: checks metadata, then the rules of the kind.
+    """A `validate` hook that checks metadata, then the rules of the kind.
 
-    `metadata` and `rules` are for updates. They accept the old name, because a stored object may be older than the rule for it.
+    Updates use `metadata` and `rules` directly. These accept the old name, because a stored object may predate the rule
+    for it.
     """
 
     __slots__ = ("rules", "_check_name", "_namespaced", "_any_finalizer")
@@ -51,7 +52,7 @@ class Validator:
         namespaced: bool,
         any_finalizer: bool = False,
     ) -> None:
-        """any_finalizer: whether finalizers need no domain."""
+        """Creates the hook. With `any_finalizer`, finalizers need no domain."""
         self.rules = rules
         self._check_name = check_name
         self._namespaced = namespaced
@@ -74,7 +75,7 @@ class Validator:
 def update_validator(
     rules: Callable[[Object, Object], Causes] = lambda obj, old: [],
 ) -> Callable[[Object, Object], list[Cause]]:
-    """A `validate_update` hook: checks metadata, then the rules of the kind."""
+    """Returns a `validate_update` hook that checks metadata, then the rules of the kind."""
     return lambda obj, old: [*validate_metadata_update(obj["metadata"], old["metadata"]), *rules(obj, old)]
 
 
@@ -105,7 +106,7 @@ def _validate_name(metadata: Object, check_name: CheckName, path: str) -> list[C
     causes = []
     base, name = metadata.get("generateName", ""), metadata.get("name", "")
     if base:
-        # It may end with a dash, because characters are added to it.
+        # generateName may end with a dash, because a suffix is appended to it.
         causes += [invalid(child(path, "generateName"), base, why) for why in check_name(f"{base.rstrip('-.')}a")]
     if not name:
         causes.append(missing(child(path, "name"), "name or generateName is required"))
@@ -125,7 +126,7 @@ def validate_labels(labels: Object, path: str) -> list[Cause]:
         if problems:
             causes += [invalid(path, value, why) for why in problems]
             if len(causes) > MAX_CAUSES:
-                break  # a small body can contain very many
+                break  # a small body can contain very many invalid labels
     return causes
 
 
@@ -147,7 +148,7 @@ _NOT_IN_TEMPLATES = (
 
 
 def validate_template_metadata(metadata: Object, path: str) -> list[Cause]:
-    """The metadata of a PVC or ResourceClaim template may have only labels and annotations."""
+    """Validates the metadata of a PVC or ResourceClaim template, which may have only labels and annotations."""
     causes = validate_annotations(metadata.get("annotations") or {}, child(path, "annotations"))
     causes += validate_labels(metadata.get("labels") or {}, child(path, "labels"))
     return causes + [forbidden(child(path, name), "cannot be set") for name in _NOT_IN_TEMPLATES if metadata.get(name)]
@@ -156,7 +157,7 @@ def validate_template_metadata(metadata: Object, path: str) -> list[Cause]:
 def _validate_owners(owners: list[Object], path: str) -> list[Cause]:
     causes = []
     controllers = []
-    for owner in owners:  # the paths of the errors do not say which one
+    for owner in owners:  # the error paths have no index
         version = owner.get("apiVersion", "")
         if version.count("/") > 1 or version[-1:] in ("", "/"):
             causes.append(invalid(child(path, "apiVersion"), version, "version must not be empty"))
@@ -185,15 +186,15 @@ def _finalizer_domain(finalizer: str, path: str) -> list[Cause]:
 
 
 def validate_finalizer(finalizer: str, path: str) -> list[Cause]:
-    """The rules for a finalizer that needs a domain."""
+    """Validates a finalizer that needs a domain."""
     causes = [invalid(path, finalizer, why) for why in check_qualified_name(finalizer)]
     return causes + _finalizer_domain(finalizer, path)
 
 
 def warn_of_finalizers(obj: Object, old: Object | None) -> list[str]:
-    """A `warn` hook for objects that may have finalizers without a domain."""
-    known = () if old is None else old["metadata"].get("finalizers") or ()
-    added = sorted({*(obj["metadata"].get("finalizers") or ())}.difference(known))
+    """Warns about added finalizers without a domain. This is the `warn` hook of kinds that allow them."""
+    existing = () if old is None else old["metadata"].get("finalizers") or ()
+    added = sorted({*(obj["metadata"].get("finalizers") or ())}.difference(existing))
     why = "prefer a domain-qualified finalizer name to avoid accidental conflicts with other finalizer writers"
     return [
         f'metadata.finalizers: "{name}": {why}'
@@ -209,8 +210,8 @@ def validate_metadata_update(metadata: Object, old: Object) -> list[Cause]:
         if metadata.get(field) != old.get(field):
             causes.append(immutable(f"metadata.{field}", metadata.get(field, "")))
     if old.get("deletionTimestamp"):
-        known = frozenset(old.get("finalizers") or ())
-        added = [name for name in metadata.get("finalizers") or () if name not in known]
+        existing = frozenset(old.get("finalizers") or ())
+        added = [name for name in metadata.get("finalizers") or () if name not in existing]
         if added:
             shown = ", ".join(f'"{name}"' for name in added)
             why = f"no new finalizers can be added if the object is being deleted, found new finalizers []string{{{shown}}}"  # noqa: E501

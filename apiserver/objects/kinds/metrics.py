@@ -13,13 +13,13 @@ from typing import Any
 from apiserver.objects.kinds.resource import Resource
 
 GROUP, VERSIONS = "metrics.k8s.io", ("v1", "v1beta1")
-_TEXT = {"type": "string"}
+_STRING = {"type": "string"}
 _USAGE = {"type": "object", "additionalProperties": {"x-kubernetes-int-or-string": True}}
-_CONTAINER = {"type": "object", "properties": {"name": _TEXT, "usage": _USAGE}}
+_CONTAINER = {"type": "object", "properties": {"name": _STRING, "usage": _USAGE}}
 
 
 def _declare(version: str, plural: str, kind: str, fields: dict[str, Any], *, namespaced: bool) -> Resource:
-    schema = {"type": "object", "properties": {"timestamp": _TEXT, "window": _TEXT, **fields}}
+    schema = {"type": "object", "properties": {"timestamp": _STRING, "window": _STRING, **fields}}
     return Resource(
         group=GROUP,
         version=version,
@@ -46,4 +46,4 @@ METRICS = tuple(
         ),
     )
 )
-"""For `Catalog.joined_by`."""
+"""The resources of metrics.k8s.io, which `Catalog.joined_by` adds to a catalog."""

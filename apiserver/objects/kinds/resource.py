@@ -1,39 +1,40 @@
 """`Resource`: the names, flags and hooks of one served kind, like the REST strategies of kube-apiserver.
 
-strategy.py has the default hooks. registry/registry.py calls the hooks, in the order that is written there. A hook does no I/O,
-reads no clock and does not see the request.
+strategy.py has the default hooks. registry/registry.py calls the hooks and documents their order. A hook does no I/O,
+reads no clock and has no access to the request.
 
-These hooks change `obj` in place, which is a private copy. No hook changes `old`, the stored object. If the resource has
-`shares_fields`, the unchanged fields of `obj` are those of `old`: a hook may replace them, but not change anything inside, and
-`defaults` only runs if the spec has changed:
+The following hooks mutate `obj`, which is a private copy. No hook mutates `old`, the stored object. If the resource has
+`shares_fields`, `obj` shares its unchanged fields with `old`: a hook may replace them but not mutate them, and
+`defaults` runs only if the spec has changed:
 
-    defaults(obj)                     sets fields that the client left out; runs on every write
-    prepare_create(obj)               sets what a client may not decide: removes the status, sets the phase …
+    defaults(obj)                     sets fields that the client omitted; runs on every write
+    prepare_create(obj)               sets server-controlled fields: removes the status, sets the phase …
     prepare_update(obj, old)          restores what an update may not change, such as the status
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
-    prepare_delete(obj, now)          what the first delete changes in addition to metadata.deletionTimestamp
-    stamp(obj, old, now)              sets times that only the server writes, after prepare_…; old None: a create
+    prepare_delete(obj, now)          makes the first delete's changes besides metadata.deletionTimestamp
+    stamp(obj, old, now)              sets server-side timestamps, after prepare_…; `old` is None on create
 
-These only read it. The validating hooks return or yield the errors:
+The following hooks are read-only. The validating hooks return or yield the errors:
 
-    validate(obj)                     in the object, including its metadata
-    validate_update(obj, old)         in the change, such as a new value of an immutable field
-    validate_status(obj, old)         in the status, on a write to /status; the spec is not checked again
-    validate_change(obj, old)         optional: replaces validate and validate_update on updates, and can accept values that were
-                                      invalid before
-    generation_changed(obj, old)      whether metadata.generation increases (if tracks_generation)
-    row(obj, now)                     the cells of a row in `kubectl get`, one for each column
-    warn(obj, old)                    Warning header messages for values that are valid but discouraged; old None: a create
-    grace_s(obj, requested_s)         optional: seconds that a node has to stop a deleted object. requested_s: by the client
+    validate(obj)                     validates the object, including its metadata
+    validate_update(obj, old)         validates the change, such as a new value of an immutable field
+    validate_status(obj, old)         validates the status on a write to /status; the spec is not checked again
+    validate_change(obj, old)         (optional) replaces validate and validate_update on updates, for ratcheting
+    generation_changed(obj, old)      returns whether metadata.generation increases (if tracks_generation)
+    row(obj, now)                     returns the cells of a row in `kubectl get`, one for each column
+    warn(obj, old)                    returns warnings for valid but discouraged values; `old` is None on create
+    grace_s(obj, requested_s)         (optional) returns the deletion grace period, given the requested one
 
-A *view* serves the objects of another resource, its hub, in another version. Examples: autoscaling/v1 is a view of v2, and
-events.k8s.io a view of core events. A view has its own names, schema, columns and row, and the storage_prefix and lifetime_s of
-its hub. All other hooks are the hub's, and field_labels read the hub's objects. to_hub and from_hub get a private copy and return
-the object in the other version.
+A *view* serves the objects of another resource, its hub, in another version. Examples: autoscaling/v1 is a view of v2,
+and events.k8s.io a view of core events. A view has its own names, schema, columns and row, and the storage_prefix and
+lifetime_s of its hub. All other hooks are the hub's, and field_labels read the hub's objects. to_hub and from_hub get a
+private copy and return the object in the other version.
 
-A view can have hooks of its own (`HubConversion.has_own_rules`), which see objects of its own version. The versions of
-a custom resource are such views, because their schemas differ. If their CRD has a conversion webhook, to_hub and
+A view can have hooks of its own (`HubConversion.has_own_rules`), which receive objects of its own version. The versions
+of a custom resource are such views, because their schemas differ. If their CRD has a conversion webhook, to_hub and
 from_hub get objects that it has converted.
+
+Upstream: apiserver/pkg/registry/rest (RESTCreateStrategy, RESTUpdateStrategy).
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "up
 
 
 class Subresource(NamedTuple):
-    """A subresource. group and version: those of `kind`, if they differ from the resource's."""
+    """A subresource. `group` and `version` are those of `kind`, and are set only if they differ from the resource's."""
 
     name: str
     kind: str
@@ -63,19 +64,22 @@ class Subresource(NamedTuple):
 
 
 class ScalePaths(NamedTuple):
-    """The fields that the scale subresource reads. selector: the path of a LabelSelector or of its string form; may be empty."""
+    """The paths of the fields that the scale subresource reads.
+
+    `selector` is the path of a LabelSelector or of its string form. It may be empty.
+    """
 
     spec_replicas: str = "spec.replicas"
     status_replicas: str = "status.replicas"
     selector: str = "spec.selector"
-    selector_is_text: bool = False
+    selector_is_string: bool = False
 
 
 class SubresourceStrategy(NamedTuple):
     """The hooks of a subresource that updates some fields of the object, such as pods/resize.
 
-    They replace prepare_update and validate_update. fields: the fields that it can change, and therefore own; None:
-    all.
+    They replace prepare_update and validate_update. `fields` holds the fields that the subresource can change, and
+    therefore own; None means all.
     """
 
     prepare: Callable[[Object, Object], None]
@@ -113,7 +117,12 @@ METADATA_LABELS: Mapping[str, Callable[[Object], str]] = {
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Resource:
-    """A served kind. schema_name: its type in schemas.json. storage_prefix: its key prefix, "/registry/<resource>"."""
+    """A served kind, with its names, flags and hooks.
+
+    Attributes:
+        schema_name: The name of its type in schemas.json.
+        storage_prefix: Its key prefix in the store, "/registry/<resource>".
+    """
 
     group: str
     version: str
@@ -134,10 +143,10 @@ class Resource:
     create_on_update: bool = False  # a PUT of a missing object creates it
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
-    lifetime_s: int = 0  # TTL in seconds since the last write (events); 0: none
+    lifetime_s: int = 0  # the TTL in seconds since the last write (events); 0 for no TTL
     returns_deleted: bool = False  # a delete responds with the object, not with a Status
     is_garbage_collected: bool = True  # propagationPolicy has an effect
-    orphans_dependents: bool = False  # a delete without a propagationPolicy leaves the dependents
+    orphans_dependents: bool = False  # a delete without a propagationPolicy orphans the dependents
     delete_warning: str = ""  # the Warning header for a delete without a propagationPolicy
     # The fields that a write to /status cannot own.
     status_reset_fields: FieldNode = field(default_factory=lambda: {"f:spec": {}})
@@ -161,10 +170,10 @@ class Resource:
     subresource_strategies: Mapping[str, SubresourceStrategy] = field(
         default_factory=dict
     )  # subresources other than status, by name
-    own_list_kind: str = ""  # if it is not the kind with the suffix "List"
-    own_type: Callable[[], Type] | None = None  # if schemas.json does not have it
+    own_list_kind: str = ""  # the list kind, if it is not the kind with the suffix "List"
+    own_type: Callable[[], Type] | None = None  # builds the type, if schemas.json does not have it
     openapi_schema: Mapping[str, Any] | None = None  # the openAPIV3Schema of a custom resource
-    # Estimates the validation time of an object, in bytes of JSON that take as long to decode. None: always short.
+    # Estimates an object's validation time, in bytes of JSON that take as long to decode. None means it is negligible.
     effort: Callable[[Object], int] | None = None
     is_custom: bool = False  # declared by a CRD: no protobuf, no strategic merge patches
     is_terminating: bool = False  # its CRD is being deleted, so creates are rejected
@@ -220,5 +229,5 @@ class Resource:
         return next((subresource for subresource in self.subresources if subresource.name == name), None)
 
     def bind_field_selector(self, selector: FieldSelector) -> Callable[[Object], bool]:
-        """A predicate on objects of this kind. Raises BadRequest `field label not supported: …`."""
+        """Returns a predicate on objects of this kind. Raises BadRequest `field label not supported: …`."""
         return selector.bind({**METADATA_LABELS, **self.field_labels})

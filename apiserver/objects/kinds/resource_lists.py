@@ -27,7 +27,7 @@ _MILLI = Decimal("0.001")
 
 
 def is_extended_name(name: str) -> bool:
-    """Whether it is an extended resource, such as example.com/gpu."""
+    """Returns whether the name is that of an extended resource, such as example.com/gpu."""
     return not is_native(name) and not name.startswith("requests.") and not check_qualified_name(f"requests.{name}")
 
 
@@ -67,32 +67,32 @@ def quota_resource_name(name: str, path: str) -> list[Cause]:
 
 
 def any_name(name: str, path: str) -> list[Cause]:
-    """Accepts every name. The resources of a node may have any."""
+    """Accepts every name. A node's resource names are not restricted."""
     return []
 
 
 def resource_list(quantities: Object | None, path: str, check_name: Callable[[str, str], list[Cause]]) -> list[Cause]:
     """Validates a ResourceList. Quantities must not be negative, and those of counted resources must be integers."""
     causes: list[Cause] = []
-    for name, amount in (quantities or {}).items():
+    for name, value in (quantities or {}).items():
         where = f"{path}[{name}]"
         causes += check_name(name, where)
-        causes += quantity(amount, where)
-        if (name in _COUNTED or is_extended_name(name)) and parse_quantity(amount) % 1:
-            causes.append(invalid(where, amount, "must be an integer"))
+        causes += quantity(value, where)
+        if (name in _COUNTED or is_extended_name(name)) and parse_quantity(value) % 1:
+            causes.append(invalid(where, value, "must be an integer"))
     return causes
 
 
 def round_quantities(quantities: Object | None) -> None:
     """Rounds quantities up to thousandths, in place. Only those with the suffix n or u (nano, micro) are finer."""
-    for name, text in (quantities or {}).items():
-        if text[-1:] in "nu" and quantities is not None:
-            thousandths = (parse_quantity(text) / _MILLI).to_integral_value(ROUND_CEILING)
+    for name, value in (quantities or {}).items():
+        if value[-1:] in "nu" and quantities is not None:
+            thousandths = (parse_quantity(value) / _MILLI).to_integral_value(ROUND_CEILING)
             quantities[name] = format_quantity(thousandths * _MILLI, "DecimalSI")
 
 
 def warn_of_fractions(quantities: Object | None, path: str, *names: str) -> list[str]:
-    """Warnings for fractional byte quantities."""
+    """Returns warnings for fractional byte quantities."""
     return [
         f'{path}[{name}]: fractional byte value "{quantities[name]}" is invalid, must be an integer'
         for name in names

@@ -15,20 +15,23 @@ _METADATA = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
 
 
 def scale_of(resource: Resource, obj: Object) -> Object:
-    """The Scale of an object. As in Kubernetes, spec.replicas is left out if it is 0. The resource must have scale paths."""
+    """Returns the Scale of an object. The resource must have scale paths.
+
+    As in Kubernetes, spec.replicas is omitted if it is 0.
+    """
     paths = resource.scale
     assert paths is not None
-    wanted = find_field(obj, paths.spec_replicas, 0)
+    desired = find_field(obj, paths.spec_replicas, 0)
     status: Object = {"replicas": find_field(obj, paths.status_replicas, 0)}
     selector = find_field(obj, paths.selector) if paths.selector else None
     if selector is not None:
-        status["selector"] = selector if paths.selector_is_text else str(label_selector_of(selector))
+        status["selector"] = selector if paths.selector_is_string else str(label_selector_of(selector))
     metadata = obj["metadata"]
     return {
         "kind": "Scale",
         "apiVersion": "autoscaling/v1",
         "metadata": {field: metadata[field] for field in _METADATA if field in metadata},
-        "spec": {"replicas": wanted} if wanted else {},
+        "spec": {"replicas": desired} if desired else {},
         "status": status,
     }
 
@@ -40,7 +43,7 @@ def apply_scale(resource: Resource, obj: Object, scale: Object) -> None:
 
 
 def validate_scale(resource: Resource, scale: Object) -> list[Cause]:
-    """The metadata of a Scale is not stored, but that of built-in kinds has to be valid."""
+    """Validates a Scale. Its metadata is not stored, but must be valid for built-in kinds."""
     metadata = {**scale["metadata"], "namespace": ""}
     causes = [] if resource.is_custom else validate_metadata(metadata, check_dns1123_subdomain, namespaced=False)
     return causes + not_negative(find_field(scale, "spec.replicas", 0), "spec.replicas")

@@ -1,7 +1,10 @@
 """The types of all built-in kinds, loaded lazily from a generated table.
 
 `make kinds` generates `schemas.json` from the OpenAPI schemas of Kubernetes; do not edit it by hand. It has one type
-per line, with names like "core.v1.Pod", "apps.v1.DeploymentSpec" and "meta.v1.ObjectMeta". meta/schema.py describes the format.
+per line, with names like "core.v1.Pod", "apps.v1.DeploymentSpec" and "meta.v1.ObjectMeta". meta/schema.py describes the
+format.
+
+Upstream: the types of k8s.io/api, as published in api/openapi-spec.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ _OTHER_PREFIXES = {
 
 @lru_cache(maxsize=1)
 def table() -> dict[str, Any]:
-    """The table: {"kubernetes": version, "types": {name: entry}}."""
+    """Returns the parsed schemas.json: {"kubernetes": version, "types": {name: entry}}."""
     loaded: dict[str, Any] = orjson.loads(files("apiserver.objects.kinds").joinpath("schemas.json").read_bytes())
     return loaded
 
@@ -36,12 +39,12 @@ def types() -> Types:
 
 
 def find_type(name: str) -> Type:
-    """The type with this name. Raises KeyError for a type that no served kind uses."""
+    """Returns the type with this name. Raises KeyError for a type that no served kind uses."""
     return types().get(name)
 
 
 def openapi_name(name: str) -> str:
-    """The name of a type in OpenAPI documents: "io.k8s.api.core.v1.Pod" for "core.v1.Pod"."""
+    """Returns the name of a type in OpenAPI documents: "io.k8s.api.core.v1.Pod" for "core.v1.Pod"."""
     if name.startswith("meta.v1."):
         return f"{_META_PREFIX}{name[8:]}"
     return f"{_OTHER_PREFIXES.get(name.partition('.')[0], _API_PREFIX)}{name}"

@@ -65,8 +65,8 @@ def _expression(expression: Object, path: str, comparisons: tuple[str, ...], *, 
     else:
         yield invalid(f"{path}.operator", operator, _NOT_AN_OPERATOR)
     yield from label_name(expression.get("key", ""), f"{path}.key")
-    for place, value in enumerate(() if any_value else values):
-        yield from label_value(value, f"{path}.values[{place}]")
+    for position, value in enumerate(() if any_value else values):
+        yield from label_value(value, f"{path}.values[{position}]")
 
 
 def _node_field(field: Object, path: str) -> Causes:
@@ -79,12 +79,12 @@ def _node_field(field: Object, path: str) -> Causes:
     if field.get("key") != "metadata.name":
         yield invalid(f"{path}.key", field.get("key", ""), "not a valid field selector key")
         return
-    for place, value in enumerate(values):
-        yield from dns_subdomain(value, f"{path}.values[{place}]")
+    for position, value in enumerate(values):
+        yield from dns_subdomain(value, f"{path}.values[{position}]")
 
 
-# Deprecated labels of nodes: (the version that deprecated it, the label to use instead).
-_OLD_LABELS = {
+# Maps each deprecated node label to (the version that deprecated it, its replacement).
+_DEPRECATED_LABELS = {
     "beta.kubernetes.io/arch": ("v1.14", "kubernetes.io/arch"),
     "beta.kubernetes.io/os": ("v1.14", "kubernetes.io/os"),
     "failure-domain.beta.kubernetes.io/region": ("v1.17", "topology.kubernetes.io/region"),
@@ -94,10 +94,10 @@ _OLD_LABELS = {
 
 
 def deprecated_label_warning(label: str) -> str:
-    """The warning for a deprecated label of nodes; "" for other labels."""
-    if label not in _OLD_LABELS:
+    """Returns the warning for a deprecated node label, or "" for other labels."""
+    if label not in _DEPRECATED_LABELS:
         return ""
-    since, instead = _OLD_LABELS[label]
+    since, instead = _DEPRECATED_LABELS[label]
     return f'deprecated since {since}; use "{instead}" instead'
 
 

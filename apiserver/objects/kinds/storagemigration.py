@@ -25,13 +25,13 @@ def _validate(migration: Object) -> list[Cause]:
     return causes
 
 
-def _is_true(migration: Object, kind: str) -> bool:
+def _is_true(migration: Object, condition_type: str) -> bool:
     found = nested(migration, "status").get("conditions") or ()
-    return any((each.get("type"), each.get("status")) == (kind, "True") for each in found)
+    return any((each.get("type"), each.get("status")) == (condition_type, "True") for each in found)
 
 
 def _validate_status(migration: Object, old: Object) -> Causes:
-    """A migration finishes once, as Succeeded or as Failed."""
+    """Validates the status. A migration finishes once, as Succeeded or as Failed."""
     status, path = nested(migration, "status"), "status.conditions"
     version, before = status.get("resourceVersion", ""), nested(old, "status").get("resourceVersion", "")
     if version and not (version.isascii() and version.isdigit()):
@@ -41,8 +41,8 @@ def _validate_status(migration: Object, old: Object) -> Causes:
         yield from unchanged(version, "status.resourceVersion", before)
     if _is_true(migration, "Succeeded") and _is_true(migration, "Failed"):
         yield invalid(path, status["conditions"], "Both success and failed conditions cannot be true at the same time")
-    for kind, name in (("Succeeded", "Success"), ("Failed", "Failed")):
-        if _is_true(old, kind) and not _is_true(migration, kind):
+    for condition_type, name in (("Succeeded", "Success"), ("Failed", "Failed")):
+        if _is_true(old, condition_type) and not _is_true(migration, condition_type):
             yield invalid(path, status.get("conditions"), f"{name} condition cannot be set to false once it is true")
 
 

@@ -19,7 +19,7 @@ USER_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
 def nothing_on_delete(obj: Object, now: str) -> None:
-    """prepare_delete: changes nothing."""
+    """Changes nothing. This is the default `prepare_delete` hook."""
 
 
 def set_missing(obj: Object, field: str, value: Any) -> None:
@@ -29,7 +29,7 @@ def set_missing(obj: Object, field: str, value: Any) -> None:
 
 
 def restore(obj: Object, old: Object, *fields: str) -> None:
-    """Gives fields their old values. A field that `old` does not have is removed."""
+    """Restores the old values of fields. A field that `old` does not have is removed."""
     for field in fields:
         if field in old:
             obj[field] = old[field]
@@ -38,16 +38,16 @@ def restore(obj: Object, old: Object, *fields: str) -> None:
 
 
 def no_defaults(obj: Object) -> None:
-    """defaults: sets none."""
+    """Sets no defaults. This is the default `defaults` hook."""
 
 
 def drop_status(obj: Object) -> None:
-    """prepare_create: removes a status that the client sent."""
+    """Removes a status that the client sent. This is the default `prepare_create` hook."""
     obj.pop("status", None)
 
 
 def default_fields(values: Mapping[str, Any]) -> Callable[[Object], None]:
-    """A `defaults` hook that sets missing fields, given by their paths: {"spec.replicas": 1}."""
+    """Returns a `defaults` hook that sets missing fields, given by their paths: {"spec.replicas": 1}."""
     fields = []
     for path, value in values.items():
         holder, _, name = path.rpartition(".")
@@ -68,7 +68,7 @@ default_spec = default_fields({"spec": {}})
 
 
 def initial_status(status: Object) -> Callable[[Object], None]:
-    """A prepare_create hook that sets this status."""
+    """Returns a prepare_create hook that sets this status."""
 
     def prepare(obj: Object) -> None:
         obj["status"] = deep_copy(status)
@@ -80,12 +80,12 @@ empty_status = initial_status({})
 
 
 def keep_status(obj: Object, old: Object) -> None:
-    """prepare_update: restores the status."""
+    """Restores the status. This is the default `prepare_update` hook."""
     restore(obj, old, "status")
 
 
 def replace_status(obj: Object, old: Object) -> None:
-    """prepare_status_update: restores everything except status and metadata."""
+    """Restores everything except status and metadata. This is the default `prepare_status_update` hook."""
     for key in [key for key in obj if key not in _NOT_SPEC]:
         del obj[key]
     for key, value in old.items():
@@ -94,7 +94,7 @@ def replace_status(obj: Object, old: Object) -> None:
 
 
 def replace_status_with(always: Object) -> Callable[[Object, Object], None]:
-    """A prepare_status_update hook for a status that has these fields even if the client leaves them out."""
+    """Returns a prepare_status_update hook that adds the fields of `always` if the client omits them."""
 
     def prepare(obj: Object, old: Object) -> None:
         replace_status(obj, old)
@@ -104,13 +104,13 @@ def replace_status_with(always: Object) -> Callable[[Object, Object], None]:
 
 
 def replace_only_status(obj: Object, old: Object) -> None:
-    """prepare_status_update of newer kinds: also restores what users write in metadata."""
+    """Works like `replace_status`, but also restores the user-written metadata. Newer kinds use it."""
     replace_status(obj, old)
     restore(obj["metadata"], old["metadata"], *USER_METADATA, "deletionTimestamp")
 
 
 def replace_status_without_metadata(obj: Object, old: Object) -> None:
-    """prepare_status_update: restores all metadata except managedFields."""
+    """Works like `replace_status`, but also restores all metadata except managedFields."""
     replace_status(obj, old)
     sent, obj["metadata"] = obj["metadata"], dict(old["metadata"])
     restore(obj["metadata"], sent, "managedFields")
@@ -125,7 +125,7 @@ def no_update_causes(obj: Object, old: Object) -> list[Cause]:
 
 
 def spec_changed(obj: Object, old: Object) -> bool:
-    """generation_changed: whether a field other than metadata and status changed."""
+    """Returns whether a field other than metadata and status changed. This is the default `generation_changed` hook."""
     return {key: value for key, value in obj.items() if key not in _NOT_SPEC} != {
         key: value for key, value in old.items() if key not in _NOT_SPEC
     }

@@ -2,8 +2,10 @@
 
     table_of(NAME, column("Holder", "spec.holderIdentity"), AGE)
 
-The columns and their descriptions are those of Kubernetes' pkg/printers. The server always sends all columns; kubectl
-shows those with a `priority` only for `-o wide`.
+The columns and their descriptions are those of Kubernetes. The server always sends all columns; kubectl shows those
+with a `priority` only for `-o wide`.
+
+Upstream: pkg/printers/internalversion.
 """
 
 from __future__ import annotations
@@ -15,13 +17,13 @@ from typing import Any, NamedTuple
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Column, Object, age, find_field, label_selector_of, parse_path
 
-_NAME_TEXT = (
+_NAME_DESCRIPTION = (
     "Name must be unique within a namespace. Is required when creating resources, although some resources may allow a "
     "client to request the generation of an appropriate name automatically. Name is primarily intended for creation "
     "idempotence and configuration definition. Cannot be updated. More info: "
     "https://kubernetes.io/docs/concepts/overview/working-with-objects/names#names"
 )
-_AGE_TEXT = (
+_AGE_DESCRIPTION = (
     "CreationTimestamp is a timestamp representing the server time when this object was created. It is not guaranteed "
     "to be set in happens-before order across separate operations. Clients may not set this value. It is represented "
     "in RFC3339 form and is in UTC.\n\nPopulated by the system. Read-only. Null for lists. More info: "
@@ -33,7 +35,7 @@ UNSET = "<unset>"
 UNKNOWN = "<unknown>"
 
 SHOWN = 3
-"""How many items of a long list are shown."""
+"""The number of items that a cell shows of a long list."""
 
 
 class Table(NamedTuple):
@@ -44,14 +46,14 @@ class Table(NamedTuple):
 
 
 class Cell(NamedTuple):
-    """A column. value(object, now) computes its cell; now: seconds since the epoch."""
+    """A column, and the function `value(object, now)` that computes its cell. `now` is in seconds since the epoch."""
 
     column: Column
     value: Callable[[Object, float], Any]
 
 
 def table_of(*cells: Cell) -> Table:
-    """A table of these columns."""
+    """Builds a table with these columns."""
     values = [cell.value for cell in cells]
     return Table(tuple(cell.column for cell in cells), lambda obj, now: [value(obj, now) for value in values])
 
@@ -69,8 +71,8 @@ def column(
 ) -> Cell:
     """Builds a column.
 
-    value: the path of a field, or a function that computes the cell from the object. default: the value of a missing
-    field. show: converts the value of the field to the cell.
+    `value` is the path of a field, or a function that computes the cell from the object. `default` is the value of a
+    missing field, and `show` converts the field's value to the cell.
     """
     header = Column(name, type, format, description, priority)
     if not isinstance(value, str):
@@ -93,48 +95,48 @@ def object_age(obj: Object, now: float) -> str:
     return age(obj["metadata"].get("creationTimestamp"), now)
 
 
-NAME = column("Name", name_of, format="name", description=_NAME_TEXT)
-AGE = Cell(Column("Age", description=_AGE_TEXT), object_age)
+NAME = column("Name", name_of, format="name", description=_NAME_DESCRIPTION)
+AGE = Cell(Column("Age", description=_AGE_DESCRIPTION), object_age)
 
 ONLY_AGE = table_of(NAME, AGE)
-CREATED_AT = column("Created At", "metadata.creationTimestamp", None, "date", description=_AGE_TEXT)
+CREATED_AT = column("Created At", "metadata.creationTimestamp", None, "date", description=_AGE_DESCRIPTION)
 ONLY_NAME = table_of(NAME, CREATED_AT)
 """The default table, for kinds without printer columns in Kubernetes."""
 
 
 def nested(obj: Object, field: str) -> Object:
-    """The nested object in a field, such as the spec or status; {} if it is missing."""
+    """Returns the nested object in a field, such as the spec or status; {} if it is missing."""
     return obj.get(field) or {}
 
 
-def labels_text(labels: Object | None) -> str:
+def format_labels(labels: Object | None) -> str:
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items())) or NONE
 
 
-def selector_text(selector: Object | None) -> str:
+def format_selector(selector: Object | None) -> str:
     try:
         return str(label_selector_of(selector)) or NONE
     except StatusError:
         return "<error>"
 
 
-def shortened(texts: list[str], empty: str = NONE, shown: int = SHOWN, separator: str = ",") -> str:
-    text = separator.join(texts[:shown]) or empty
-    return f"{text} + {len(texts) - shown} more..." if len(texts) > shown else text
+def shortened(items: list[str], empty: str = NONE, shown: int = SHOWN, separator: str = ",") -> str:
+    head = separator.join(items[:shown]) or empty
+    return f"{head} + {len(items) - shown} more..." if len(items) > shown else head
 
 
 def joined(field: str) -> Callable[[Iterable[Object]], str]:
-    """A `show` function: one field of each object in a list."""
+    """Returns a `show` function that joins one field of each object in a list with commas."""
     return lambda objects: ",".join(obj.get(field, "") for obj in objects)
 
 
 def slashed(*fields: str, missing: str = "") -> Callable[[Object | None], str]:
-    """A `show` function: fields of an object, separated by slashes. missing: shown if there is no object."""
+    """Returns a `show` function that joins fields of an object with slashes, or gives `missing` for None."""
     return lambda obj: missing if obj is None else "/".join(obj.get(field, "") for field in fields)
 
 
 def container_columns(template: str = "spec.template", *, priority: int = 1) -> tuple[Cell, Cell]:
-    """The columns for container names and images. `template` is the path of the pod template."""
+    """Returns the columns for container names and images. `template` is the path of the pod template."""
     path, names = f"{template}.spec.containers", "Names of each container in the template."
     images = "Images referenced by each container in the template."
     return (
@@ -144,8 +146,8 @@ def container_columns(template: str = "spec.template", *, priority: int = 1) -> 
 
 
 def workload_columns(spec: str = "spec") -> tuple[Cell, ...]:
-    """Containers, images and selector. spec: the path of the object that has a template and a selector."""
-    return *container_columns(f"{spec}.template"), wide("Selector", f"{spec}.selector", None, show=selector_text)
+    """Returns the Containers, Images and Selector columns. `spec` is the path of the template's and selector's parent."""
+    return *container_columns(f"{spec}.template"), wide("Selector", f"{spec}.selector", None, show=format_selector)
 
 
 def _ready_replicas(workload: Object) -> str:

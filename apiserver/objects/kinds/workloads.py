@@ -40,8 +40,8 @@ def labels_match(selector: LabelSelector, template: Object) -> list[Cause]:
 def selected_template(spec: Object, kind: str, empty_message: str, invalid_message: str) -> list[Cause]:
     """Validates spec.selector and spec.template.
 
-    empty_message, invalid_message: the errors for an empty selector, and for one that cannot be parsed. The template
-    is not validated then.
+    `empty_message` is the error for an empty selector. `invalid_message` is the error for one that cannot be parsed, in
+    which case the template is not validated.
     """
     template, given = spec.get("template") or {}, spec.get("selector")
     selector = NOTHING
@@ -62,11 +62,11 @@ def selected_template(spec: Object, kind: str, empty_message: str, invalid_messa
 
 # Status -------------------------------------------------------------------------------------------------------------
 
-_PARTS = ("fullyLabeledReplicas", "updatedReplicas", "readyReplicas", "availableReplicas", "currentReplicas")
+_REPLICA_SUBSETS = ("fullyLabeledReplicas", "updatedReplicas", "readyReplicas", "availableReplicas", "currentReplicas")
 
 
 def status_counts(*fields: str) -> Callable[[Object, Object], Causes]:
-    """A validate_status hook: these fields are not negative, and no other count is larger than status.replicas."""
+    """Returns a validate_status hook that rejects negative `fields`, and replica counts above status.replicas."""
 
     def validate(obj: Object, old: Object) -> Causes:
         status, before = obj.get("status") or {}, old.get("status") or {}
@@ -74,7 +74,7 @@ def status_counts(*fields: str) -> Callable[[Object, Object], Causes]:
         if "replicas" in fields:
             counts = {field: status.get(field, 0) for field in fields}
             for field in fields:
-                if field in _PARTS and counts[field] > counts["replicas"]:
+                if field in _REPLICA_SUBSETS and counts[field] > counts["replicas"]:
                     yield invalid(f"status.{field}", counts[field], "cannot be greater than status.replicas")
             available = counts["availableReplicas"]
             if available > counts["readyReplicas"]:
@@ -92,7 +92,7 @@ def status_counts(*fields: str) -> Callable[[Object, Object], Causes]:
 def warn_of_template(
     path: str = "spec.template", *, names_pods: bool = False
 ) -> Callable[[Object, Object | None], list[str]]:
-    """A warn hook for the pod template at `path`. names_pods: whether the names of pods begin with the object's name."""
+    """Returns a warn hook for the pod template at `path`. Set `names_pods` if pod names begin with the object's name."""
 
     def warn(obj: Object, old: Object | None) -> list[str]:
         if not is_spec_new(obj, old):

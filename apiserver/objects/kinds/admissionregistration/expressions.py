@@ -18,12 +18,12 @@ from functools import lru_cache
 
 from apiserver.objects.meta.cel import DYN, CelType, CompileError, Program, StructType, compile_expression, parse_type
 
-_STRING, _TEXTS, _LABELS = parse_type("string"), parse_type("list(string)"), parse_type("map(string, string)")
+_STRING, _STRINGS, _LABELS = parse_type("string"), parse_type("list(string)"), parse_type("map(string, string)")
 _KIND = StructType("kubernetes.GroupVersionKind", dict.fromkeys(("group", "version", "kind"), _STRING))
 _RESOURCE = StructType("kubernetes.GroupVersionResource", dict.fromkeys(("group", "version", "resource"), _STRING))
 _USER = StructType(
     "kubernetes.UserInfo",
-    {"username": _STRING, "uid": _STRING, "groups": _TEXTS, "extra": parse_type("map(string, list(string))")},
+    {"username": _STRING, "uid": _STRING, "groups": _STRINGS, "extra": parse_type("map(string, list(string))")},
 )
 _REQUEST = StructType(
     "kubernetes.AdmissionRequest",
@@ -39,7 +39,7 @@ _METADATA = StructType(
         "name": _STRING, "generateName": _STRING, "namespace": _STRING, "labels": _LABELS, "annotations": _LABELS,
         "UID": _STRING, "creationTimestamp": parse_type("timestamp"), "deletionGracePeriodSeconds": parse_type("int"),
         "deletionTimestamp": parse_type("timestamp"), "generation": parse_type("int"), "resourceVersion": _STRING,
-        "finalizers": _TEXTS,
+        "finalizers": _STRINGS,
     },
 )  # fmt: skip
 _NAMESPACE = StructType("kubernetes.Namespace", {"metadata": _METADATA, "spec": DYN, "status": DYN})
@@ -54,7 +54,7 @@ _AUTHORIZER_TYPES = {
 def variable_types(
     *, has_params: bool = False, has_authorizer: bool = True, variables: Mapping[str, CelType] | None = None
 ) -> dict[str, CelType]:
-    """The types of all CEL variables. variables: the policy's own variables; None for a webhook."""
+    """Returns the types of all CEL variables. `variables` holds a policy's own variables; it is None for a webhook."""
     types: dict[str, CelType] = dict(_REQUEST_TYPES)
     if has_params:
         types["params"] = DYN
@@ -66,16 +66,17 @@ def variable_types(
 
 
 def compile_for(
-    text: str,
+    expression: str,
     types: Mapping[str, CelType],
     *wanted: str,
     structs: Callable[[str], StructType | None] = lambda name: None,
 ) -> Program:
-    """Compiles an expression. wanted: the allowed result types; all by default. Raises ValueError with Kubernetes'
-    message.
+    """Compiles an expression. `wanted` lists the allowed result types; by default all are allowed.
+
+    Raises ValueError with Kubernetes' message.
     """
     try:
-        compiled = compile_expression(text, types, structs)
+        compiled = compile_expression(expression, types, structs)
     except CompileError as error:
         raise ValueError(f"compilation failed: {error}") from None
     if wanted and str(compiled.type) not in wanted:
@@ -85,15 +86,15 @@ def compile_for(
 
 
 @lru_cache(maxsize=1024)
-def compile_condition(text: str, has_params: bool = False) -> Program:
+def compile_condition(expression: str, has_params: bool = False) -> Program:
     """Compiles one of the `matchConditions`. Raises ValueError."""
-    return compile_for(text, variable_types(has_params=has_params), "bool")
+    return compile_for(expression, variable_types(has_params=has_params), "bool")
 
 
-def find_problem(text: str, has_params: bool = False) -> str:
-    """The compile error of a match condition, or ""."""
+def find_problem(expression: str, has_params: bool = False) -> str:
+    """Returns the compile error of a match condition, or "" if it compiles."""
     try:
-        compile_condition(text, has_params)
+        compile_condition(expression, has_params)
     except ValueError as error:
         return str(error)
     return ""

@@ -27,7 +27,7 @@ def default_matching(obj: Object, *rule_fields: str) -> None:
 
 
 def default_constraints(spec: Object, field: str) -> None:
-    """Defaults for the matchConstraints of a policy or the matchResources of its binding."""
+    """Sets the defaults of a policy's matchConstraints or of its binding's matchResources."""
     if spec.get(field) is not None:
         default_matching(spec[field], "resourceRules", "excludeResourceRules")
 
@@ -82,18 +82,18 @@ def _validate_resources(resources: list[str], path: str) -> Causes:
         return
     wildcards: set[str] = set()
     plain = ""  # the last resource without a subresource
-    for index, text in enumerate(resources):
-        resource, slash, subresource = text.partition("/")
-        if not text:
+    for index, entry in enumerate(resources):
+        resource, slash, subresource = entry.partition("/")
+        if not entry:
             yield missing(f"{path}[{index}]")
         elif not slash:
-            plain = text
+            plain = entry
         else:
             for wildcard in (f"{resource}/*", f"*/{subresource}"):
                 if wildcard in wildcards:
-                    yield invalid(f"{path}[{index}]", text, f"if '{wildcard}' is present, must not specify {text}")
+                    yield invalid(f"{path}[{index}]", entry, f"if '{wildcard}' is present, must not specify {entry}")
             if "*" in (resource, subresource):
-                wildcards.add(text)
+                wildcards.add(entry)
     if "*/*" in wildcards and len(resources) > 1:
         yield invalid(path, resources, "if '*/*' is present, must not specify other resources")
     if "*" in resources and plain != "*":
@@ -101,7 +101,7 @@ def _validate_resources(resources: list[str], path: str) -> Causes:
 
 
 def validate_conditions(conditions: list[Object], path: str, *, has_params: bool = False) -> list[Cause]:
-    """Validates matchConditions. has_params: whether they can use `params`."""
+    """Validates matchConditions. They can use `params` if `has_params` is true."""
     if len(conditions) > 64:
         return [too_many(path, len(conditions), 64)]
     causes: list[Cause] = []

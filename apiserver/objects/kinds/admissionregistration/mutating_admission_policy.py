@@ -18,7 +18,7 @@ from apiserver.objects.kinds.fields import choice
 from apiserver.objects.meta import Object, invalid, missing
 
 PATCHES = {"ApplyConfiguration": ("applyConfiguration", "Object"), "JSONPatch": ("jsonPatch", "list(JSONPatch)")}
-"""patchType: (field with the expression, type of its value)"""
+"""For each patchType, the field that holds the expression and the expression's result type."""
 
 
 def _validate(policy: Object) -> list[Cause]:
@@ -32,15 +32,17 @@ def _validate(policy: Object) -> list[Cause]:
     if not mutations:
         causes.append(missing("spec.mutations", "mutations must contain at least one item"))
     for index, mutation in enumerate(mutations):
-        kind, where = mutation.get("patchType", ""), f"spec.mutations[{index}]"
-        causes += choice(kind, f"{where}.patchType", tuple(PATCHES))
-        for other, (field, wanted) in sorted(PATCHES.items(), key=lambda patch: patch[0] != kind):
+        patch_type, where = mutation.get("patchType", ""), f"spec.mutations[{index}]"
+        causes += choice(patch_type, f"{where}.patchType", tuple(PATCHES))
+        for other, (field, wanted) in sorted(PATCHES.items(), key=lambda patch: patch[0] != patch_type):
             value, path = mutation.get(field), f"{where}.{field}"
-            if other != kind:
-                if value is not None and kind in PATCHES:
-                    causes.append(invalid(path, f"{{{field}}}", f"must not be specified when patchType is {kind}"))
+            if other != patch_type:
+                if value is not None and patch_type in PATCHES:
+                    causes.append(
+                        invalid(path, f"{{{field}}}", f"must not be specified when patchType is {patch_type}")
+                    )
             elif value is None:
-                causes.append(missing(path, f"must be specified when patchType is {kind}"))
+                causes.append(missing(path, f"must be specified when patchType is {patch_type}"))
             elif is_blank(value.get("expression")):
                 causes.append(missing(f"{path}.expression", "expression is not specified"))
             else:

@@ -2,6 +2,8 @@
 
 The expressions can use the variables of the policy. Mutations can also create `Object{…}`, `Object.spec{…}` (and so on
 for inner fields) and `JSONPatch{…}`.
+
+Upstream: apiserver/pkg/admission/plugin/cel/composition.go, apiserver/pkg/cel/mutation.
 """
 
 from __future__ import annotations
@@ -23,9 +25,9 @@ from apiserver.objects.meta.cel import (
     Program,
     StructType,
     Timestamp,
-    duration_text,
+    format_cel_duration,
+    format_timestamp,
     parse_type,
-    timestamp_text,
 )
 
 OBJECT, JSON_PATCH = "Object", "JSONPatch"
@@ -34,7 +36,7 @@ _JSON_PATCH = StructType(JSON_PATCH, {"op": _STRING, "path": _STRING, "from": _S
 
 
 class ObjectValue(dict[str, Any]):
-    """An `Object{…}`. The name of its type must match the place where it is used."""
+    """The value of an `Object{…}` literal. Its type name must match the field path where it is used."""
 
     def __init__(self, type_name: str, fields: dict[str, Any]) -> None:
         super().__init__(fields)
@@ -51,7 +53,9 @@ def _find_struct(name: str) -> StructType | None:
 class PolicyExpressions:
     """Compiles the expressions of one policy.
 
-    variables: the compiled policy variables by name. problems: the errors of the variables that do not compile.
+    Attributes:
+        variables: The compiled policy variables, by name.
+        problems: The errors of the variables that do not compile.
     """
 
     def __init__(self, spec: Object, known: Mapping[str, CelType] | None = None) -> None:
@@ -63,37 +67,41 @@ class PolicyExpressions:
         self._known = known or {}
         self._types: dict[str, CelType] = {}
         for index, variable in enumerate(spec.get("variables") or ()):
-            name, text = variable.get("name", ""), variable.get("expression") or ""
+            name, expression = variable.get("name", ""), variable.get("expression") or ""
             self._types[name] = DYN
-            if not text.strip():
+            if not expression.strip():
                 continue  # reported by the validation of the policy
             try:
-                compiled = self.variables[name] = self.compile(text)
+                compiled = self.variables[name] = self.compile(expression)
                 self._types[name] = compiled.type
             except ValueError as error:
-                self.problems.append(invalid(f"spec.variables[{index}].expression", text, str(error)))
+                self.problems.append(invalid(f"spec.variables[{index}].expression", expression, str(error)))
 
-    def compile(self, text: str, *wanted: str, has_authorizer: bool = True) -> Program:
-        """Compiles an expression. wanted: the allowed result types. Raises ValueError with Kubernetes' message."""
+    def compile(self, expression: str, *wanted: str, has_authorizer: bool = True) -> Program:
+        """Compiles an expression whose result type must be in `wanted`, if given.
+
+        Raises ValueError with Kubernetes' message.
+        """
         types = variable_types(has_params=self._has_params, has_authorizer=has_authorizer, variables=self._types)
         types |= self._known
-        return compile_for(text, types, *wanted, structs=_find_struct if self._is_mutating else lambda name: None)
+        return compile_for(expression, types, *wanted, structs=_find_struct if self._is_mutating else lambda name: None)
 
-    def check(self, path: str, text: str | None, *wanted: str, has_authorizer: bool = True) -> list[Cause]:
-        """The compile errors of the expression at `path`. A missing expression is valid."""
-        if not (text or "").strip():
+    def check(self, path: str, expression: str | None, *wanted: str, has_authorizer: bool = True) -> list[Cause]:
+        """Returns the compile errors of the expression at `path`. A missing expression is valid."""
+        if not (expression or "").strip():
             return []
         try:
-            self.compile(str(text), *wanted, has_authorizer=has_authorizer)
+            self.compile(str(expression), *wanted, has_authorizer=has_authorizer)
         except ValueError as error:
-            return [invalid(path, text, str(error))]
+            return [invalid(path, expression, str(error))]
         return []
 
 
 def to_json(value: Any, path: str, budget: Budget) -> Any:
-    """Converts the value of an expression to JSON. path: the required type name of an `Object…`; "" if any is allowed.
+    """Converts the value of an expression to JSON.
 
-    The conversion uses the budget, because a value can contain the same element many times. Raises ValueError.
+    `path` is the required type name of an `Object…` value; "" allows any. The conversion is charged to the cost budget,
+    because a value can contain the same element many times. Raises ValueError.
     """
     budget.left -= 1 + (len(value) if isinstance(value, str | bytes) else 0)
     if budget.left < 0:
@@ -109,9 +117,9 @@ def to_json(value: Any, path: str, budget: Budget) -> Any:
     if isinstance(value, list):
         return [to_json(each, path, budget) for each in value]
     if isinstance(value, Timestamp):
-        return timestamp_text(value)
+        return format_timestamp(value)
     if isinstance(value, Duration):
-        return duration_text(value)
+        return format_cel_duration(value)
     if value is None or isinstance(value, str | bool | float):
         return value
     if isinstance(value, int):

@@ -14,7 +14,7 @@ from apiserver.objects.meta import Object, Type, find_field
 from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, StructType, parse_type
 
 MAX_TYPES = 10
-"""How many kinds a policy is checked against."""
+"""The maximum number of kinds that a policy is checked against."""
 
 _SCALARS = {
     "string": "string", "quantity": "string", "bytes": "bytes", "int32": "int", "int64": "int", "double": "double",
@@ -23,7 +23,7 @@ _SCALARS = {
 
 
 def find_named(policy: Object) -> list[tuple[str, str, str]]:
-    """(group, version, plural) of the resources that the policy names without a wildcard."""
+    """Returns (group, version, plural) for each resource that the policy names without a wildcard."""
     rules = find_field(policy, "spec.matchConstraints.resourceRules", ())
     found = {
         (group, version, resource)
@@ -38,14 +38,17 @@ def find_named(policy: Object) -> list[tuple[str, str, str]]:
 
 
 def find_warnings(policy: Object, types: Mapping[str, Type], params: Type | None) -> list[Object]:
-    """The expressionWarnings for the status.
+    """Returns the expressionWarnings for the policy's status.
 
-    types: the object types, by "group/version, Kind=…". params: the type of the parameter object.
+    Args:
+        policy: The ValidatingAdmissionPolicy.
+        types: The object types, by "group/version, Kind=…".
+        params: The type of the parameter object.
     """
     spec = policy.get("spec") or {}
-    shown = {"params": DYN if params is None else cel_type(params)} if spec.get("paramKind") else {}
+    params_types = {"params": DYN if params is None else cel_type(params)} if spec.get("paramKind") else {}
     checked = {
-        name: PolicyExpressions(spec, {**shown, "object": cel_type(type_), "oldObject": cel_type(type_)})
+        name: PolicyExpressions(spec, {**params_types, "object": cel_type(type_), "oldObject": cel_type(type_)})
         for name, type_ in types.items()
     }
     warnings = []
@@ -60,8 +63,8 @@ def find_warnings(policy: Object, types: Mapping[str, Type], params: Type | None
     return warnings
 
 
-def _problems(expressions: PolicyExpressions, text: str | None) -> Iterator[str]:
-    for cause in expressions.check("", text):
+def _problems(expressions: PolicyExpressions, expression: str | None) -> Iterator[str]:
+    for cause in expressions.check("", expression):
         yield cause.message.partition("compilation failed: ")[2]
 
 

@@ -45,8 +45,8 @@ def _validate(policy: Object) -> list[Cause]:
         if is_blank(rule.get("expression")):
             causes.append(missing(f"{where}.expression", "expression is not specified"))
         causes += expressions.check(f"{where}.expression", rule.get("expression"), "bool")
-        text = rule.get("messageExpression")
-        causes += expressions.check(f"{where}.messageExpression", text, "string", has_authorizer=False)
+        expression = rule.get("messageExpression")
+        causes += expressions.check(f"{where}.messageExpression", expression, "string", has_authorizer=False)
         if message and not message.strip():
             causes.append(invalid(f"{where}.message", message, "message must be non-empty if specified"))
         if "\n" in message.strip():
@@ -58,8 +58,8 @@ def _validate(policy: Object) -> list[Cause]:
         causes += label_name(name, f"{where}.key")
         if is_blank(annotation.get("valueExpression")):
             causes.append(missing(f"{where}.valueExpression", "valueExpression is not specified"))
-        text = annotation.get("valueExpression")
-        causes += expressions.check(f"{where}.valueExpression", text, "string", "null")
+        expression = annotation.get("valueExpression")
+        causes += expressions.check(f"{where}.valueExpression", expression, "string", "null")
     return causes
 
 
@@ -89,12 +89,12 @@ def validate_policy_spec(spec: Object) -> list[Cause]:
     return causes + validate_conditions(matches, "spec.matchConditions", has_params=kind is not None)
 
 
-def policy_table(title: str, field: str, text: str) -> Table:
-    """Builds a policy's table. `title` and `text` name and describe the column that counts `spec.<field>`."""
+def policy_table(title: str, field: str, description: str) -> Table:
+    """Builds a policy's table. `title` and `description` belong to the column that counts `spec.<field>`."""
     kinds = "ParamKind specifies the kind of resources used to parameterize this policy"
     return table_of(
         NAME,
-        column(title, f"spec.{field}", type="integer", show=len, description=text),
+        column(title, f"spec.{field}", type="integer", show=len, description=description),
         column(
             "ParamKind", "spec.paramKind", None, show=slashed("apiVersion", "kind", missing=UNSET), description=kinds
         ),

@@ -9,7 +9,7 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.admissionregistration.matching import default_constraints, validate_constraints
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, needs, unique
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, selector_text, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, format_selector, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, invalid, missing, not_supported
 
 _ACTIONS = ("Audit", "Deny", "Warn")
@@ -55,14 +55,14 @@ def _validate(binding: Object) -> Causes:
         yield invalid(path, actions, why)
 
 
-def _reference_text(reference: Object) -> str:
+def _format_param_ref(reference: Object) -> str:
     if reference.get("name"):
         return f"{reference.get('namespace') or '*'}/{reference['name']}"
-    return UNSET if reference.get("selector") is None else selector_text(reference["selector"])
+    return UNSET if reference.get("selector") is None else format_selector(reference["selector"])
 
 
 TABLE = table_of(
-    NAME, column("PolicyName", "spec.policyName"), column("ParamRef", "spec.paramRef", {}, show=_reference_text), AGE
+    NAME, column("PolicyName", "spec.policyName"), column("ParamRef", "spec.paramRef", {}, show=_format_param_ref), AGE
 )
 
 RESOURCE = declare(

@@ -36,7 +36,7 @@ def default_webhooks(configuration: Object) -> None:
 
 
 def validate_webhooks(configuration: Object) -> Causes:
-    """Validates the webhooks of both kinds of configurations. Only mutating ones have a reinvocationPolicy."""
+    """Validates the webhooks of a validating or mutating configuration. Only mutating ones have a reinvocationPolicy."""
     names: set[str] = set()
     for index, webhook in enumerate(configuration.get("webhooks") or ()):
         where, name = f"webhooks[{index}]", webhook.get("name", "")
@@ -83,19 +83,19 @@ def validate_client(client: Object, path: str) -> list[Cause]:
         return [*_validate_service(service, f"{path}.service")]
     where = f"{path}.url"
     try:
-        parts = urlsplit(str(url))
+        parsed = urlsplit(str(url))
     except ValueError as error:
         return [missing(where, f"url must be a valid URL: {error}; desired format: https://host[/path]")]
     causes: list[Cause] = []
-    if parts.scheme != "https":
+    if parsed.scheme != "https":
         why = "'https' is the only allowed URL scheme; desired format: https://host[/path]"
-        causes.append(invalid(where, parts.scheme, why))
-    if not parts.netloc:
-        causes.append(invalid(where, parts.netloc, "host must be specified; desired format: https://host[/path]"))
+        causes.append(invalid(where, parsed.scheme, why))
+    if not parsed.netloc:
+        causes.append(invalid(where, parsed.netloc, "host must be specified; desired format: https://host[/path]"))
     for value, what in (
-        (parts.username, "user information is"),
-        (parts.fragment, "fragments are"),
-        (parts.query, "query parameters are"),
+        (parsed.username, "user information is"),
+        (parsed.fragment, "fragments are"),
+        (parsed.query, "query parameters are"),
     ):
         if value:
             causes.append(invalid(where, value, f"{what} not permitted in the URL"))
@@ -110,16 +110,16 @@ def _validate_service(service: Object, path: str) -> Causes:
         yield from service_port(service["port"], f"{path}.port")
 
 
-def _validate_url_path(place: str, path: str) -> list[Cause]:
+def _validate_url_path(url_path: str, path: str) -> list[Cause]:
     """Validates the path of a URL."""
-    if place == "/":
+    if url_path == "/":
         return []
-    causes = [] if place.startswith("/") else [invalid(path, place, "must start with a '/'")]
-    for index, segment in enumerate(place[1:].removesuffix("/").split("/")):
+    causes = [] if url_path.startswith("/") else [invalid(path, url_path, "must start with a '/'")]
+    for index, segment in enumerate(url_path[1:].removesuffix("/").split("/")):
         if not segment:
-            causes.append(invalid(path, place, f"segment[{index}] may not be empty"))
+            causes.append(invalid(path, url_path, f"segment[{index}] may not be empty"))
         else:
-            causes += [invalid(path, place, f"segment[{index}]: {why}") for why in check_dns1123_subdomain(segment)]
+            causes += [invalid(path, url_path, f"segment[{index}]: {why}") for why in check_dns1123_subdomain(segment)]
     return causes
 
 
@@ -129,9 +129,9 @@ def validate_review_versions(versions: list[str], path: str) -> list[Cause]:
     causes: list[Cause] = []
     seen: set[str] = set()
     for index, version in enumerate(versions):
-        wrong = ["duplicate version"] if version in seen else check_dns1035_label(version)
+        errors = ["duplicate version"] if version in seen else check_dns1035_label(version)
         seen.add(version)
-        causes += [invalid(f"{path}[{index}]", version, why) for why in wrong]
+        causes += [invalid(f"{path}[{index}]", version, why) for why in errors]
     if not {"v1", "v1beta1"} & set(versions):
         causes.append(invalid(path, versions, "must include at least one of v1, v1beta1"))
     return causes

@@ -1,1 +1,4 @@
-"""apiextensions.k8s.io/v1: CustomResourceDefinitions (CRDs)."""
+"""apiextensions.k8s.io/v1: CustomResourceDefinitions (CRDs).
+
+Upstream: apiextensions-apiserver/pkg/apis/apiextensions.
+"""

@@ -1,6 +1,6 @@
 """Validates the spec of a CustomResourceDefinition (CRD).
 
-Upstream: apiextensions-apiserver pkg/apis/apiextensions/validation.
+Upstream: apiextensions-apiserver/pkg/apis/apiextensions/validation.
 """
 
 from __future__ import annotations
@@ -80,10 +80,10 @@ def _validate_conversion(conversion: Object) -> list[Cause]:
 
 def validate_spec_update(spec: Object, old: Object, *, is_established: bool) -> list[Cause]:
     """Rejects changes of immutable fields."""
-    fixed = (*(("scope", "names.kind") if is_established else ()), "group", "names.plural")
+    immutable_paths = (*(("scope", "names.kind") if is_established else ()), "group", "names.plural")
     return [
         immutable(f"spec.{path}", find_field(spec, path, ""))
-        for path in fixed
+        for path in immutable_paths
         if find_field(spec, path) != find_field(old, path)
     ]
 
@@ -92,27 +92,27 @@ def _validate_group(group: str) -> list[Cause]:
     path = "spec.group"
     if not group:
         return [missing(path)]
-    wrong = check_dns1123_subdomain(group)
-    if wrong:
-        return [invalid(path, group, ",".join(wrong))]
+    errors = check_dns1123_subdomain(group)
+    if errors:
+        return [invalid(path, group, ",".join(errors))]
     return [] if "." in group else [invalid(path, group, "should be a domain with at least one dot")]
 
 
 def validate_names(names: Object, path: str) -> Causes:
     for field in ("plural", "singular"):
-        wrong = check_dns1035_label(names.get(field, "")) if names.get(field) else []
-        if wrong:
-            yield invalid(child(path, field), names[field], ",".join(wrong))
+        errors = check_dns1035_label(names.get(field, "")) if names.get(field) else []
+        if errors:
+            yield invalid(child(path, field), names[field], ",".join(errors))
     for field in ("kind", "listKind"):
-        wrong = check_dns1035_label(names[field].lower()) if names.get(field) else []
-        if wrong:
-            why = f"may have mixed case, but should otherwise match: {','.join(wrong)}"
+        errors = check_dns1035_label(names[field].lower()) if names.get(field) else []
+        if errors:
+            why = f"may have mixed case, but should otherwise match: {','.join(errors)}"
             yield invalid(child(path, field), names[field], why)
     for field in ("shortNames", "categories"):
         for index, name in enumerate(names.get(field) or ()):
-            wrong = check_dns1035_label(name)
-            if wrong:
-                yield invalid(at(child(path, field), index), name, ",".join(wrong))
+            errors = check_dns1035_label(name)
+            if errors:
+                yield invalid(at(child(path, field), index), name, ",".join(errors))
     if names.get("kind") and names.get("kind") == names.get("listKind"):
         yield invalid(child(path, "listKind"), names["listKind"], "kind and listKind may not be the same")
 
@@ -120,11 +120,11 @@ def validate_names(names: Object, path: str) -> Causes:
 # Versions -----------------------------------------------------------------------------------------------------------
 
 
-_COMMON = {
+_TOP_LEVEL_NAMES = {
     "schema": "validation", "subresources": "subresources", "additionalPrinterColumns": "additionalPrinterColumns",
     "selectableFields": "selectableFields",
 }  # fmt: skip
-"""{field of a version: its name in the spec}"""
+"""Maps each per-version field to the name under `spec` at which its errors are reported."""
 
 
 def _validate_versions(versions: list[Object]) -> Causes:
@@ -132,9 +132,9 @@ def _validate_versions(versions: list[Object]) -> Causes:
     seen = [version.get("name", "") for version in versions]
     for index, version in enumerate(versions):
         where = at(path, index)
-        wrong = check_dns1035_label(version.get("name", ""))
-        if wrong:
-            yield invalid(child(where, "name"), version.get("name", ""), ",".join(wrong))
+        errors = check_dns1035_label(version.get("name", ""))
+        if errors:
+            yield invalid(child(where, "name"), version.get("name", ""), ",".join(errors))
         yield from _validate_deprecation(version, where)
     shown = [{key: value for key, value in version.items() if key != "schema"} for version in versions]
     if len(dict.fromkeys(seen)) != len(seen):
@@ -142,7 +142,9 @@ def _validate_versions(versions: list[Object]) -> Causes:
     if sum(1 for version in versions if version.get("storage")) != 1:
         yield invalid(path, shown, "must have exactly one version marked as storage version")
     # Kubernetes reports errors in fields that all versions share under the spec itself.
-    common = [field for field in _COMMON if all(version.get(field) == versions[0].get(field) for version in versions)]
+    common = [
+        field for field in _TOP_LEVEL_NAMES if all(version.get(field) == versions[0].get(field) for version in versions)
+    ]
     shared: list[Cause] = []
     if versions and check_dns1035_label(versions[0].get("name", "")):
         name = versions[0].get("name", "")
@@ -155,7 +157,7 @@ def _validate_versions(versions: list[Object]) -> Causes:
             if field not in common or (field == "schema" and version.get(field, {}).get("openAPIV3Schema") is None):
                 yield cause
             elif index == 0:
-                shared.append(cause._replace(field=f"spec.{_COMMON[field]}{rest[len(field) :]}"))
+                shared.append(cause._replace(field=f"spec.{_TOP_LEVEL_NAMES[field]}{rest[len(field) :]}"))
     yield from shared
 
 
@@ -186,7 +188,7 @@ def _validate_version(version: Object, path: str) -> list[Cause]:
         causes += check_schema(schema, where)
         if not causes:
             parsed = Schema(schema)
-            causes += _validate_defaults(parsed, where, is_whole=True)
+            causes += _validate_defaults(parsed, where, is_resource_root=True)
             if has_rules(parsed):
                 from apiserver.objects.kinds.custom.rule_checks import check_expressions  # most schemas have no rules
 
@@ -208,25 +210,25 @@ def _validate_subresources(subresources: Object, path: str) -> Causes:
     if scale is None:
         return
     for field, parent in (("specReplicasPath", ".spec"), ("statusReplicasPath", ".status"), ("labelSelectorPath", "")):
-        where, text = child(child(path, "scale"), field), scale.get(field, "")
-        if not text:
+        where, json_path = child(child(path, "scale"), field), scale.get(field, "")
+        if not json_path:
             if parent:
                 yield missing(where)
             continue
-        wrong = _validate_path(text, where)
-        if wrong:
-            yield from wrong
-        elif parent and not text.startswith(f"{parent}."):
-            yield invalid(where, text, f"should be a json path under {parent}")
-        elif not parent and not text.startswith((".status.", ".spec.")):
-            yield invalid(where, text, "should be a json path under either .spec or .status")
+        errors = _validate_path(json_path, where)
+        if errors:
+            yield from errors
+        elif parent and not json_path.startswith(f"{parent}."):
+            yield invalid(where, json_path, f"should be a json path under {parent}")
+        elif not parent and not json_path.startswith((".status.", ".spec.")):
+            yield invalid(where, json_path, "should be a json path under either .spec or .status")
 
 
-def _validate_path(text: str, path: str) -> list[Cause]:
-    if not text.startswith("."):
-        return [invalid(path, text, "must be a simple json path starting with .")]
-    if field_path(text) is None:
-        return [invalid(path, text, "must be a json path in the dot notation")]
+def _validate_path(json_path: str, path: str) -> list[Cause]:
+    if not json_path.startswith("."):
+        return [invalid(path, json_path, "must be a simple json path starting with .")]
+    if field_path(json_path) is None:
+        return [invalid(path, json_path, "must be a json path in the dot notation")]
     return []
 
 
@@ -241,56 +243,57 @@ def _validate_column(column: Object, path: str) -> Causes:
     if column.get("format") and column["format"] not in COLUMN_FORMATS:
         choices = f"must be one of {','.join(COLUMN_FORMATS)}"
         yield invalid(child(path, "format"), column["format"], choices)
-    text = column.get("jsonPath", "")
-    if not text:
+    json_path = column.get("jsonPath", "")
+    if not json_path:
         yield missing(child(path, "JSONPath"))
-    elif not text.startswith("."):  # the rest is not checked; a table drops its columns from the first invalid one on
-        yield invalid(child(path, "JSONPath"), text, "must be a simple json path starting with .")
+    # Only the prefix is checked. A table drops the first invalid column and all later ones.
+    elif not json_path.startswith("."):
+        yield invalid(child(path, "JSONPath"), json_path, "must be a simple json path starting with .")
 
 
 def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str) -> list[Cause]:
     causes: list[Cause] = []
     seen: dict[tuple[str, ...], None] = {}
     for index, field in enumerate(fields):
-        where, text = child(at(path, index), "jsonPath"), field.get("jsonPath", "")
-        if not text:
+        where, json_path = child(at(path, index), "jsonPath"), field.get("jsonPath", "")
+        if not json_path:
             causes.append(missing(where))
             continue
-        names = field_path(text)
+        names = field_path(json_path)
         found: Schema | None = schema
         for name in names or ("",):
             found = found.properties.get(name) if found is not None else None
         if names is not None and names[:1] == ("metadata",):
-            causes.append(invalid(at(path, index), text, "must not point to fields in metadata"))
+            causes.append(invalid(at(path, index), json_path, "must not point to fields in metadata"))
         elif names is None or found is None:
             why = "does not refer to a valid field"
-            if text[0] not in ".[":
-                why = f"expected [ or . but got: {re.split(r'[.[]', text, maxsplit=1)[0]}"
-            causes.append(invalid(where, text, f"is an invalid path: {why}"))
+            if json_path[0] not in ".[":
+                why = f"expected [ or . but got: {re.split(r'[.[]', json_path, maxsplit=1)[0]}"
+            causes.append(invalid(where, json_path, f"is an invalid path: {why}"))
         elif found.type not in ("string", "boolean", "integer"):
             why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed."  # noqa: E501
-            causes.append(invalid(where, text, why))
+            causes.append(invalid(where, json_path, why))
         if names is not None and names in seen:
-            causes.append(duplicate(where, text))
-        seen[names or (text,)] = None
+            causes.append(duplicate(where, json_path))
+        seen[names or (json_path,)] = None
     return causes + ([too_many(path, len(seen), MAX_SELECTABLE_FIELDS)] if len(seen) > MAX_SELECTABLE_FIELDS else [])
 
 
 # Defaults -----------------------------------------------------------------------------------------------------------
 
 
-def _validate_defaults(schema: Schema, path: str, *, is_whole: bool = False) -> Causes:
+def _validate_defaults(schema: Schema, path: str, *, is_resource_root: bool = False) -> Causes:
     """Validates each default against its schema. A default must not have unknown fields."""
     if schema.has_default:
         yield from _validate_default(schema, child(path, "default"))
     for name, inner in schema.properties.items():
         where = at(child(path, "properties"), name)
-        if is_whole and name in ("apiVersion", "kind", "metadata"):
+        if is_resource_root and name in ("apiVersion", "kind", "metadata"):
             continue
-        yield from _validate_defaults(inner, where, is_whole=inner.embedded)
+        yield from _validate_defaults(inner, where, is_resource_root=inner.embedded)
     for name, below in (("items", schema.items), ("additionalProperties", schema.additional)):
         if below is not None:
-            yield from _validate_defaults(below, child(path, name), is_whole=below.embedded)
+            yield from _validate_defaults(below, child(path, name), is_resource_root=below.embedded)
 
 
 def _validate_default(schema: Schema, path: str) -> list[Cause]:
@@ -306,9 +309,9 @@ def _validate_default(schema: Schema, path: str) -> list[Cause]:
                 decode_custom(pruned, schema)
             except DecodeError as problem:
                 return [invalid(child(path, "metadata"), pruned.get("metadata"), str(problem))]
-            wrong = validate_embedded(pruned, schema)
-            if wrong:
-                return [cause._replace(field=child(path, cause.field)) for cause in wrong]
+            errors = validate_embedded(pruned, schema)
+            if errors:
+                return [cause._replace(field=child(path, cause.field)) for cause in errors]
     return [
         cause._replace(field=child(path, cause.field) if cause.field else path) for cause in find_causes(value, schema)
     ]

@@ -1,11 +1,9 @@
 """Computes the status of a CRD: its accepted names and its conditions, such as Established and Terminating.
 
-    accept_names(crd, taken, now)   the new status, given the names that other CRDs of the group have
-
-A name belongs to the first CRD that has it in acceptedNames. If some names of a CRD conflict, the others are still
+A name belongs to the first CRD that has it in acceptedNames. If some names of a CRD conflict, its other names are still
 accepted, but the CRD is not served, unless it was served before.
 
-Upstream: apiextensions-apiserver pkg/controller/{status,establish,apiapproval,nonstructuralschema}.
+Upstream: apiextensions-apiserver/pkg/controller/{status,establish,apiapproval,nonstructuralschema}.
 """
 
 from __future__ import annotations
@@ -39,8 +37,8 @@ APPROVAL = "api-approved.kubernetes.io"
 _NEEDED = 'protected groups must have approval annotation "api-approved.kubernetes.io"'
 _LINK = "see https://github.com/kubernetes/enhancements/pull/1111"
 
-# (field, reason of the condition if the name is taken, names among which it must be unique)
-_SINGLE_NAMES = (
+# Each entry is (field, condition reason on a conflict, set of names in which the name must be unique).
+_UNIQUE_NAMES = (
     ("plural", "PluralConflict", "resources"),
     ("singular", "SingularConflict", "resources"),
     ("shortNames", "ShortNamesConflict", "resources"),
@@ -64,16 +62,16 @@ class Names:
         self._owners: dict[tuple[str, str], str] = {}
 
     def take(self, uid: str, names: Object) -> None:
-        for field, _, among in _SINGLE_NAMES:
-            for name in _listed(names.get(field)):
+        for field, _, among in _UNIQUE_NAMES:
+            for name in _as_list(names.get(field)):
                 self._owners.setdefault((among, name), uid)
 
     def is_taken(self, among: str, name: str, uid: str) -> bool:
-        """Whether another CRD has the name."""
+        """Returns whether another CRD owns the name."""
         return self._owners.get((among, name), uid) != uid
 
 
-def _listed(names: Any) -> list[str]:
+def _as_list(names: Any) -> list[str]:
     return names if isinstance(names, list) else [names] if names else []
 
 
@@ -83,12 +81,12 @@ def accept_names(crd: Object, taken: Names, now: str) -> Object:
     status: Object = deep_copy(crd.get("status") or {})
     requested, accepted = crd["spec"]["names"], dict(status.get("acceptedNames") or {})
     problem: Object | None = None
-    for field, reason, among in _SINGLE_NAMES:
-        wanted, had = requested.get(field), accepted.get(field)
+    for field, reason, among in _UNIQUE_NAMES:
+        wanted, current = requested.get(field), accepted.get(field)
         conflicts = [
             f'"{name}" is already in use'
-            for name in _listed(wanted)
-            if wanted != had and taken.is_taken(among, name, uid)
+            for name in _as_list(wanted)
+            if wanted != current and taken.is_taken(among, name, uid)
         ]
         if conflicts:
             message = conflicts[0] if len(conflicts) == 1 else f"[{', '.join(conflicts)}]"
@@ -110,7 +108,10 @@ def accept_names(crd: Object, taken: Names, now: str) -> Object:
 
 
 def structural_condition(crd: Object) -> Object | None:
-    """The condition NonStructuralSchema; None if all schemas are structural. This server accepts no others."""
+    """Returns the NonStructuralSchema condition, or None if all schemas are structural.
+
+    This server accepts only structural schemas.
+    """
     from apiserver.objects.meta.structural import check_structural, describe  # most servers have no CRDs
 
     causes: list[Cause] = []
@@ -124,7 +125,7 @@ def structural_condition(crd: Object) -> Object | None:
 
 
 def approval_condition(crd: Object) -> Object | None:
-    """The condition KubernetesAPIApprovalPolicyConformant; None for groups that need no approval."""
+    """Returns the KubernetesAPIApprovalPolicyConformant condition, or None if the group needs no approval."""
     group = f".{crd['spec'].get('group', '')}"
     if not group.endswith((".k8s.io", ".kubernetes.io")):
         return None

@@ -6,7 +6,7 @@ deleted.
 
 The modules that check schemas and CEL rules are imported lazily, because most servers have no CRDs.
 
-Upstream: apiextensions-apiserver pkg/apis/apiextensions, pkg/registry/customresourcedefinition.
+Upstream: apiextensions-apiserver/pkg/{apis/apiextensions,registry/customresourcedefinition}.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ _PROPS = "apiextensions.v1.JSONSchemaProps"
 
 @lru_cache(maxsize=1)
 def _crd_type() -> Type:
-    """The type in schemas.json, but nested schemas are decoded, too. They are raw JSON in the table."""
-    made = copy(find_type(_TYPE_NAME))
-    made.decode = _decode
-    return made
+    """Returns the CRD type of schemas.json, extended to decode the nested schemas that it declares as raw JSON."""
+    crd_type = copy(find_type(_TYPE_NAME))
+    crd_type.decode = _decode
+    return crd_type
 
 
 def _decode(obj: Object) -> list[str]:
@@ -64,7 +64,7 @@ def _decode(obj: Object) -> list[str]:
 
 
 def _decode_raw(schema: Object, path: str, unknown: list[str]) -> None:
-    """Decodes the nested schemas, which are raw JSON in the table."""
+    """Decodes the nested schemas, which schemas.json declares as raw JSON."""
     for name in ("items", "additionalProperties"):
         inner = schema.get(name)
         where = child(path, name)
@@ -142,10 +142,10 @@ def _check_name(crd: Object) -> Any:
     names, group = crd["spec"].get("names") or {}, crd["spec"].get("group", "")
 
     def check(name: str) -> list[str]:
-        wrong = check_dns1123_subdomain(name)
+        errors = check_dns1123_subdomain(name)
         if name != f"{names.get('plural', '')}.{group}":
-            wrong.append('must be spec.names.plural+"."+spec.group')
-        return wrong
+            errors.append('must be spec.names.plural+"."+spec.group')
+        return errors
 
     return check
 
@@ -161,10 +161,10 @@ def _validate_change(crd: Object, old: Object) -> Causes:
     yield from validate_metadata_update(crd["metadata"], old["metadata"])
     spec, before = crd.get("spec") or {}, old.get("spec") or {}
     if spec != before:
-        wrong = validate_spec(spec)
+        errors = validate_spec(spec)
         # Existing errors are accepted (ratcheting): another server version may have had other rules.
-        before_wrong = validate_spec(before) if wrong else []
-        yield from (cause for cause in wrong if cause not in before_wrong)
+        old_errors = validate_spec(before) if errors else []
+        yield from (cause for cause in errors if cause not in old_errors)
         yield from validate_spec_update(spec, before, is_established=is_condition_true(old, "Established"))
     if _approval(crd) != _approval(old):
         yield from _validate_approval(crd)
@@ -209,7 +209,7 @@ def _approval(crd: Object) -> str | None:
 
 
 def _warn(crd: Object, old: Object | None) -> list[str]:
-    """Warnings for unknown formats in the schemas."""
+    """Returns warnings for unknown formats in the schemas."""
     from apiserver.objects.meta.structural import is_known_format
 
     found: dict[str, None] = {}

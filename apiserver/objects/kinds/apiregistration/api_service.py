@@ -1,6 +1,6 @@
 """APIService (apiregistration.k8s.io/v1): names the server that serves a group version.
 
-Upstream: kube-aggregator pkg/apis/apiregistration, pkg/registry/apiservice.
+Upstream: kube-aggregator/pkg/{apis/apiregistration,registry/apiservice}.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from apiserver.objects.meta import Object, check_dns1035_label, find_condition, 
 
 
 def _default(service: Object) -> None:
-    where = service.setdefault("spec", {}).get("service")
-    if where is not None:
-        where.setdefault("port", 443)
+    reference = service.setdefault("spec", {}).get("service")
+    if reference is not None:
+        reference.setdefault("port", 443)
 
 
 def _prepare_create(service: Object) -> None:
-    """Group versions that this server serves itself are available immediately."""
+    """Resets the status. A local APIService, which this server serves itself, is available immediately."""
     service["status"] = {}
     if service["spec"].get("service") is None:
         message = "Local APIServices are always available"

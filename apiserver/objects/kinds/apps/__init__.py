@@ -1,1 +1,4 @@
-"""apps/v1: Deployment, ReplicaSet, StatefulSet, DaemonSet and ControllerRevision."""
+"""apps/v1: Deployment, ReplicaSet, StatefulSet, DaemonSet and ControllerRevision.
+
+Upstream: pkg/apis/apps.
+"""

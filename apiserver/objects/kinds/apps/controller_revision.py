@@ -1,4 +1,4 @@
-"""ControllerRevision (apps/v1): a former template of a DaemonSet or StatefulSet, for rollbacks.
+"""ControllerRevision (apps/v1): a snapshot of a DaemonSet's or StatefulSet's template, for rollbacks.
 
 Upstream: pkg/registry/apps/controllerrevision.
 """

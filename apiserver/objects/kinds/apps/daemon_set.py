@@ -17,7 +17,7 @@ from apiserver.objects.kinds.fields import (
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.strategy import keep_status, replace_status_with, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, column, labels_text, table_of, workload_columns
+from apiserver.objects.kinds.tables import AGE, NAME, column, format_labels, table_of, workload_columns
 from apiserver.objects.kinds.workloads import ON_DELETE, ROLLING_UPDATE, labels_match, status_counts, warn_of_template
 from apiserver.objects.meta import EVERYTHING, NOTHING, Object, invalid, missing, not_supported
 
@@ -70,12 +70,18 @@ def _validate(daemon_set: Object) -> list[Cause]:
 
 
 def _validate_strategy(strategy: Object) -> list[Cause]:
-    kind, rolling, path = strategy.get("type", ""), strategy.get("rollingUpdate"), "spec.updateStrategy.rollingUpdate"
-    if kind == ON_DELETE:
+    strategy_type, rolling, path = (
+        strategy.get("type", ""),
+        strategy.get("rollingUpdate"),
+        "spec.updateStrategy.rollingUpdate",
+    )
+    if strategy_type == ON_DELETE:
         return []
-    if kind != ROLLING_UPDATE:
+    if strategy_type != ROLLING_UPDATE:
         return [
-            not_supported("spec.updateStrategy", {"Type": kind, "RollingUpdate": rolling}, (ROLLING_UPDATE, ON_DELETE))
+            not_supported(
+                "spec.updateStrategy", {"Type": strategy_type, "RollingUpdate": rolling}, (ROLLING_UPDATE, ON_DELETE)
+            )
         ]
     if rolling is None:
         return [missing(path)]
@@ -98,7 +104,7 @@ RESOURCE = declare(
         column("Ready", "status.numberReady", 0, "integer"),
         column("Up-to-date", "status.updatedNumberScheduled", 0, "integer"),
         column("Available", "status.numberAvailable", 0, "integer"),
-        column("Node Selector", "spec.template.spec.nodeSelector", show=labels_text),
+        column("Node Selector", "spec.template.spec.nodeSelector", show=format_labels),
         AGE,
         *workload_columns(),),
     tracks_generation=True,

@@ -43,13 +43,13 @@ def _default(deployment: Object) -> None:
 
 
 def _prepare_status_update(deployment: Object, old: Object) -> None:
-    """A write to /status can change annotations, but not labels."""
+    """Prepares a status update. A write to /status can change annotations, but not labels."""
     replace_status(deployment, old)
     restore(deployment["metadata"], old["metadata"], "labels")
 
 
 def _generation_changed(deployment: Object, old: Object) -> bool:
-    """Annotations also count, because one of them holds the change cause of a rollout."""
+    """Returns whether the spec or the annotations changed. One annotation holds the change cause of a rollout."""
     return spec_changed(deployment, old) or deployment["metadata"].get("annotations") != old["metadata"].get(
         "annotations"
     )
@@ -69,13 +69,21 @@ def _validate(deployment: Object) -> Causes:
 
 
 def _validate_strategy(strategy: Object) -> list[Cause]:
-    kind, rolling, path = strategy.get("type", ""), strategy.get("rollingUpdate"), "spec.strategy.rollingUpdate"
-    if kind == RECREATE:
+    strategy_type, rolling, path = (
+        strategy.get("type", ""),
+        strategy.get("rollingUpdate"),
+        "spec.strategy.rollingUpdate",
+    )
+    if strategy_type == RECREATE:
         if rolling is None:
             return []
         return [forbidden(path, "may not be specified when strategy `type` is 'Recreate'")]
-    if kind != ROLLING_UPDATE:
-        return [not_supported("spec.strategy", {"Type": kind, "RollingUpdate": rolling}, (RECREATE, ROLLING_UPDATE))]
+    if strategy_type != ROLLING_UPDATE:
+        return [
+            not_supported(
+                "spec.strategy", {"Type": strategy_type, "RollingUpdate": rolling}, (RECREATE, ROLLING_UPDATE)
+            )
+        ]
     if rolling is None:
         return [missing(path, "this should be defaulted and never be nil")]
     unavailable, surge = rolling.get("maxUnavailable", 0), rolling.get("maxSurge", 0)
@@ -85,8 +93,8 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
     return causes + at_most_100_percent(unavailable, f"{path}.maxUnavailable")
 
 
-def _selector_text(selector: Object | None) -> str:
-    """An empty selector is shown as "", not as "<none>"."""
+def _format_selector(selector: Object | None) -> str:
+    """Formats the selector for the table. An empty selector is shown as "", not as "<none>"."""
     try:
         return str(label_selector_of(selector))
     except StatusError:
@@ -101,7 +109,7 @@ RESOURCE = declare(
         column("Available", "status.availableReplicas", 0),
         AGE,
         *container_columns(),
-        wide("Selector", "spec.selector", None, show=_selector_text),),
+        wide("Selector", "spec.selector", None, show=_format_selector),),
     tracks_generation=True,
     scale=ScalePaths(),
     defaults=_default,

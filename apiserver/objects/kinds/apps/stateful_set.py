@@ -79,7 +79,7 @@ def _validate(stateful_set: Object) -> Causes:
 
 
 def _pod_template(spec: Object) -> Object:
-    """The template as it is validated: with the volumes of volumeClaimTemplates, and without hostname and subdomain."""
+    """Returns the template to validate: with the volumes of volumeClaimTemplates, and without hostname and subdomain."""
     template = spec.get("template") or {}
     names = dict.fromkeys(nested(claim, "metadata").get("name", "") for claim in spec.get("volumeClaimTemplates") or ())
     pod = {field: value for field, value in nested(template, "spec").items() if field not in ("hostname", "subdomain")}
@@ -90,15 +90,17 @@ def _pod_template(spec: Object) -> Object:
 
 
 def _validate_strategy(strategy: Object) -> list[Cause]:
-    kind, rolling, path = strategy.get("type", ""), strategy.get("rollingUpdate"), "spec.updateStrategy"
-    if not kind:
+    strategy_type, rolling, path = strategy.get("type", ""), strategy.get("rollingUpdate"), "spec.updateStrategy"
+    if not strategy_type:
         return [missing(path)]
-    if kind == ON_DELETE:
+    if strategy_type == ON_DELETE:
         why = "only allowed for updateStrategy 'RollingUpdate'"
         return [] if rolling is None else [invalid(f"{path}.rollingUpdate", rolling, why)]
-    if kind != ROLLING_UPDATE:
+    if strategy_type != ROLLING_UPDATE:
         limits = None if rolling is None else as_go_struct(rolling, partition=0, maxUnavailable=None)
-        return [invalid(path, {"Type": kind, "RollingUpdate": limits}, "must be 'RollingUpdate' or 'OnDelete'")]
+        return [
+            invalid(path, {"Type": strategy_type, "RollingUpdate": limits}, "must be 'RollingUpdate' or 'OnDelete'")
+        ]
     path, rolling = f"{path}.rollingUpdate", rolling or {}
     causes = not_negative(rolling.get("partition"), f"{path}.partition")
     unavailable = rolling.get("maxUnavailable")
@@ -111,21 +113,25 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
     return causes + at_most_100_percent(unavailable, path)
 
 
-_CHANGEABLE = (
+_MUTABLE_FIELDS = (
     "replicas", "ordinals", "template", "updateStrategy", "revisionHistoryLimit", "persistentVolumeClaimRetentionPolicy",
     "minReadySeconds",
 )  # fmt: skip
-_CHANGE_TEXT = (
+_IMMUTABLE_MESSAGE = (
     "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', "
     "'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden"
 )
 
 
 def _validate_update(stateful_set: Object, old: Object) -> list[Cause]:
-    def kept(spec: Object) -> Object:
-        return {key: value for key, value in spec.items() if key not in _CHANGEABLE}
+    def immutable_fields(spec: Object) -> Object:
+        return {key: value for key, value in spec.items() if key not in _MUTABLE_FIELDS}
 
-    return [] if kept(stateful_set["spec"]) == kept(old["spec"]) else [forbidden("spec", _CHANGE_TEXT)]
+    return (
+        []
+        if immutable_fields(stateful_set["spec"]) == immutable_fields(old["spec"])
+        else [forbidden("spec", _IMMUTABLE_MESSAGE)]
+    )
 
 
 _warn_of_template = warn_of_template()
@@ -138,8 +144,8 @@ def _warn(stateful_set: Object, old: Object | None) -> list[str]:
     for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
         found += warn_of_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].Spec")
     if spec.get("revisionHistoryLimit", 0) < 0:
-        text = "a negative value retains all historical revisions; a value >= 0 is recommended"
-        found.append(f"spec.revisionHistoryLimit: {text}")
+        message = "a negative value retains all historical revisions; a value >= 0 is recommended"
+        found.append(f"spec.revisionHistoryLimit: {message}")
     return found
 
 

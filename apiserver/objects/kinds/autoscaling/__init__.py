@@ -1,1 +1,4 @@
-"""autoscaling/v1 and v2: HorizontalPodAutoscaler (HPA)."""
+"""autoscaling/v1 and v2: HorizontalPodAutoscaler (HPA).
+
+Upstream: pkg/apis/autoscaling.
+"""

@@ -24,8 +24,8 @@ _METRICS = {
     "Pods": "pods",
     "Resource": "resource",
 }
-"""The types of metrics, each with its field."""
-_OF_RESOURCES = ("containerResource", "resource")
+"""Maps each metric source type to its field."""
+_RESOURCE_SOURCES = ("containerResource", "resource")
 _MAX_PERIOD_S = 1800
 _MAX_WINDOW_S = 3600
 _SHOWN_METRICS = 2
@@ -53,24 +53,26 @@ def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
     rules.setdefault("selectPolicy", "Max")
     if rules.get("policies") is None:
         rules["policies"] = [
-            {"type": kind, "value": value, "periodSeconds": period} for kind, value, period in policies
+            {"type": type_, "value": value, "periodSeconds": period} for type_, value, period in policies
         ]
 
 
 def _validate(hpa: Object) -> Causes:
     spec = hpa.get("spec") or {}
-    least, most = spec.get("minReplicas"), spec.get("maxReplicas", 0)
-    if least is not None and least < 0:
-        yield invalid("spec.minReplicas", least, "must be greater than or equal to 0")
-    if most == 0:
+    min_replicas, max_replicas = spec.get("minReplicas"), spec.get("maxReplicas", 0)
+    if min_replicas is not None and min_replicas < 0:
+        yield invalid("spec.minReplicas", min_replicas, "must be greater than or equal to 0")
+    if max_replicas == 0:
         yield missing("spec.maxReplicas", "must be set and greater than 0")
-    elif most < 0:
-        yield invalid("spec.maxReplicas", most, "must be greater than or equal to 1")
-    if least is not None and most < least:
-        yield invalid("spec.maxReplicas", most, "must be greater than or equal to `minReplicas`")
+    elif max_replicas < 0:
+        yield invalid("spec.maxReplicas", max_replicas, "must be greater than or equal to 1")
+    if min_replicas is not None and max_replicas < min_replicas:
+        yield invalid("spec.maxReplicas", max_replicas, "must be greater than or equal to `minReplicas`")
     yield from _validate_reference(spec.get("scaleTargetRef") or {}, "spec.scaleTargetRef", needs_group=True)
     yield from each(spec.get("metrics"), "spec.metrics", _validate_metric)
-    if least == 0 and not any(metric.get("type") in ("Object", "External") for metric in spec.get("metrics") or ()):
+    if min_replicas == 0 and not any(
+        metric.get("type") in ("Object", "External") for metric in spec.get("metrics") or ()
+    ):
         why = "must specify at least one Object or External metric to support scaling to zero replicas"
         yield forbidden("spec.metrics", why)
     behavior = spec.get("behavior") or {}
@@ -91,11 +93,11 @@ def _validate_reference(reference: Object, path: str, *, needs_group: bool = Fal
 
 
 def _validate_metric(metric: Object, path: str) -> list[Cause]:
-    kind = metric.get("type", "")
-    causes = [] if kind else [missing(f"{path}.type", "must specify a metric source type")]
-    if kind not in _METRICS:  # reported twice, as in Kubernetes
-        causes += [not_supported(f"{path}.type", kind, sorted(_METRICS))] * 2
-    expected = _METRICS.get(kind)
+    type_ = metric.get("type", "")
+    causes = [] if type_ else [missing(f"{path}.type", "must specify a metric source type")]
+    if type_ not in _METRICS:  # reported twice, as in Kubernetes
+        causes += [not_supported(f"{path}.type", type_, sorted(_METRICS))] * 2
+    expected = _METRICS.get(type_)
     for field in _METRICS.values():
         source, where = metric.get(field), f"{path}.{field}"
         if source is None:
@@ -109,7 +111,7 @@ def _validate_metric(metric: Object, path: str) -> list[Cause]:
 
 
 def _validate_source(source: Object, path: str, field: str) -> Causes:
-    if field in _OF_RESOURCES:
+    if field in _RESOURCE_SOURCES:
         if not source.get("name"):
             yield missing(f"{path}.name", "must specify a resource name")
         if field == "containerResource" and not source.get("container"):
@@ -124,18 +126,18 @@ def _validate_source(source: Object, path: str, field: str) -> Causes:
 
 
 def _validate_target(target: Object, path: str, field: str) -> Causes:
-    kind = target.get("type", "")
+    type_ = target.get("type", "")
     value, average, utilization = (target.get(name) for name in ("value", "averageValue", "averageUtilization"))
-    if not kind:
+    if not type_:
         yield missing(f"{path}.type", "must specify a metric target type")
-    elif kind not in ("AverageValue", "Utilization", "Value"):
-        yield invalid(f"{path}.type", kind, "must be either Utilization, Value, or AverageValue")
-    for name, amount in (("value", value), ("averageValue", average)):
-        if amount is not None and parse_quantity(amount) <= 0:
-            yield invalid(f"{path}.{name}", amount, "must be positive")
+    elif type_ not in ("AverageValue", "Utilization", "Value"):
+        yield invalid(f"{path}.type", type_, "must be either Utilization, Value, or AverageValue")
+    for name, quantity in (("value", value), ("averageValue", average)):
+        if quantity is not None and parse_quantity(quantity) <= 0:
+            yield invalid(f"{path}.{name}", quantity, "must be positive")
     if utilization is not None and utilization < 1:
         yield invalid(f"{path}.averageUtilization", utilization, "must be greater than 0")
-    if field in _OF_RESOURCES:
+    if field in _RESOURCE_SOURCES:
         if utilization is None and average is None:
             yield missing(f"{path}.averageUtilization", "must set either a target raw value or a target utilization")
         if utilization is not None and average is not None:
@@ -174,38 +176,38 @@ def _validate_rules(rules: Object, path: str) -> Causes:
             yield invalid(f"{where}.periodSeconds", period, f"must be less than or equal to {_MAX_PERIOD_S}")
 
 
-def _metrics_text(hpa: Object) -> str:
+def _format_metrics(hpa: Object) -> str:
     observed = nested(hpa, "status").get("currentMetrics") or []
     metrics = [
-        _metric_text(metric, observed[index] if index < len(observed) else {})
+        _format_metric(metric, observed[index] if index < len(observed) else {})
         for index, metric in enumerate(nested(hpa, "spec").get("metrics") or ())
     ]
     return shortened(metrics, NONE, _SHOWN_METRICS, ", ")
 
 
-def _metric_text(metric: Object, observed: Object) -> str:
-    """The current value and the target of a metric, such as "cpu: 50%/80%"."""
+def _format_metric(metric: Object, observed: Object) -> str:
+    """Formats the current value and the target of a metric, such as "cpu: 50%/80%"."""
     field = _METRICS.get(metric.get("type", ""))
     if field is None:
         return "<unknown type>"
     wanted, seen = nested(metric, field), nested(nested(observed, field), "current")
     target = nested(wanted, "target")
     average = target.get("averageValue")
-    if field in _OF_RESOURCES:
+    if field in _RESOURCE_SOURCES:
         name = wanted.get("name", "")
         if average is not None:
-            return f"{name}: {_text(seen.get('averageValue'))}/{average}"
+            return f"{name}: {_format_quantity(seen.get('averageValue'))}/{average}"
         used, goal = seen.get("averageUtilization"), target.get("averageUtilization")
         return f"{name}: {UNKNOWN if used is None else f'{used}%'}/{'<auto>' if goal is None else f'{goal}%'}"
     if field == "pods":
-        return f"{_text(seen.get('averageValue'))}/{average or 0}"
+        return f"{_format_quantity(seen.get('averageValue'))}/{average or 0}"
     if average is not None:
-        return f"{_text(seen.get('averageValue'))}/{average} (avg)"
-    return f"{_text(seen.get('value'))}/{target.get('value', 0)}"
+        return f"{_format_quantity(seen.get('averageValue'))}/{average} (avg)"
+    return f"{_format_quantity(seen.get('value'))}/{target.get('value', 0)}"
 
 
-def _text(amount: Any) -> str:
-    return UNKNOWN if amount is None else str(amount)
+def _format_quantity(quantity: Any) -> str:
+    return UNKNOWN if quantity is None else str(quantity)
 
 
 RESOURCE = declare(
@@ -214,7 +216,7 @@ RESOURCE = declare(
     table=table_of(
         NAME,
         column("Reference", "spec.scaleTargetRef", {}, show=slashed("kind", "name")),
-        column("Targets", _metrics_text),
+        column("Targets", _format_metrics),
         column("MinPods", "spec.minReplicas", UNSET, show=str),
         column("MaxPods", "spec.maxReplicas", 0),
         column("Replicas", "status.currentReplicas", 0),

@@ -1,7 +1,7 @@
 """HorizontalPodAutoscaler (autoscaling/v1): a view of autoscaling/v2 whose only metric field is CPU utilization.
 
-The other metrics, all current metrics, the conditions and the behavior are in annotations, in the same form as in Kubernetes. So
-nothing is lost if a client reads v1 and writes it back.
+As in Kubernetes, annotations hold the other metrics, all current metrics, the conditions and the behavior. Nothing is
+lost if a client reads v1 and writes it back.
 
 Upstream: pkg/apis/autoscaling/v1/conversion.go.
 """
@@ -24,7 +24,7 @@ _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = (
 )
 
 _STATUS_FIELDS = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
-# The annotation has all fields in this order, and their names begin with a capital letter: it is an internal form of Kubernetes.
+# The behavior annotation uses Kubernetes' internal form: all fields, in this order, with capitalized names.
 _POLICY_FIELDS = dict.fromkeys(("type", "value", "periodSeconds"))
 _RULE_FIELDS = {"stabilizationWindowSeconds": None, "selectPolicy": None, "policies": _POLICY_FIELDS, "tolerance": None}
 _BEHAVIOR_FIELDS = {"scaleUp": _RULE_FIELDS, "scaleDown": _RULE_FIELDS}
@@ -43,25 +43,25 @@ def _from_v2(hpa: Object) -> Object:
     used = next((metric for metric in current if _is_cpu(metric, "current")), None)
     if used is not None:
         v1_status["currentCPUUtilizationPercentage"] = used["resource"]["current"]["averageUtilization"]
-    others = [_old_metric(metric, "target") for metric in metrics if not _is_cpu(metric, "target")]
+    other_metrics = [_metric_to_v1(metric, "target") for metric in metrics if not _is_cpu(metric, "target")]
     annotations = {
-        _METRICS: others,
-        _CURRENT: [_old_metric(metric, "current") for metric in current],
+        _METRICS: other_metrics,
+        _CURRENT: [_metric_to_v1(metric, "current") for metric in current],
         _CONDITIONS: status.get("conditions"),
         _BEHAVIOR: _to_internal(behavior, _BEHAVIOR_FIELDS),
     }
-    texts = {key: orjson.dumps(value).decode() for key, value in annotations.items() if value}
-    if texts:
-        hpa["metadata"]["annotations"] = {**(hpa["metadata"].get("annotations") or {}), **texts}
+    encoded = {key: orjson.dumps(value).decode() for key, value in annotations.items() if value}
+    if encoded:
+        hpa["metadata"]["annotations"] = {**(hpa["metadata"].get("annotations") or {}), **encoded}
     return {**hpa, "apiVersion": "autoscaling/v1", "spec": spec, "status": v1_status}
 
 
 def _to_v2(hpa: Object) -> Object:
-    """Drops invalid annotations. Clients should not write them."""
+    """Converts a v1 HPA to v2. Drops invalid annotations, which clients should not write."""
     spec, status = hpa.get("spec") or {}, hpa.get("status") or {}
     annotations = hpa["metadata"].get("annotations") or {}
-    others = [_new_metric(metric, "target") for metric in _read_list(annotations.pop(_METRICS, None))]
-    metrics = _checked("Spec", "metrics", others) or []
+    other_metrics = [_metric_to_v2(metric, "target") for metric in _read_list(annotations.pop(_METRICS, None))]
+    metrics = _checked("Spec", "metrics", other_metrics) or []
     cpu = spec.pop("targetCPUUtilizationPercentage", None)
     if cpu is not None:
         target = {"type": "Utilization", "averageUtilization": cpu}
@@ -69,9 +69,9 @@ def _to_v2(hpa: Object) -> Object:
     if metrics:
         spec["metrics"] = metrics
     if not status.get("currentReplicas"):
-        status.pop("currentReplicas", None)  # v2 leaves a zero out
+        status.pop("currentReplicas", None)  # v2 omits a zero
     used = status.pop("currentCPUUtilizationPercentage", None)
-    observed = [_new_metric(metric, "current") for metric in _read_list(annotations.pop(_CURRENT, None))]
+    observed = [_metric_to_v2(metric, "current") for metric in _read_list(annotations.pop(_CURRENT, None))]
     current = _checked("Status", "currentMetrics", observed)
     if not current and used is not None:
         current = [{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": used}}}]
@@ -95,7 +95,7 @@ def _to_v2(hpa: Object) -> Object:
 
 
 def _checked(section: str, field: str, value: Any) -> Any:
-    """The canonical value of a v2 spec or status field; None if anything in it has a wrong type."""
+    """Returns the canonical value of a v2 spec or status field, or None if it contains a value of an invalid type."""
     holder = {field: value}
     try:
         decode_typed(holder, find_type(f"autoscaling.v2.HorizontalPodAutoscaler{section}"))
@@ -110,26 +110,26 @@ def _is_cpu(metric: Object, side: str) -> bool:
     return is_cpu and (resource.get(side) or {}).get("averageUtilization") is not None
 
 
-def _read(text: str | None) -> Any:
+def _read(annotation: str | None) -> Any:
     try:
-        return orjson.loads(text) if text else None
+        return orjson.loads(annotation) if annotation else None
     except orjson.JSONDecodeError:
         return None
 
 
-def _read_list(text: str | None) -> list[Object]:
-    read = _read(text)
+def _read_list(annotation: str | None) -> list[Object]:
+    read = _read(annotation)
     return [item for item in read if isinstance(item, dict)] if isinstance(read, list) else []
 
 
 # Metrics ------------------------------------------------------------------------------------------------------------
 
-# For each kind of metric: (field in v2, field in the annotation). `{}` stands for "target" or "current".
+# For each metric source: (field in v2, field in the annotation). `{}` stands for "target" or "current".
 _RESOURCE = (
     ("averageUtilization", "{}AverageUtilization"),
     ("averageValue", "{}AverageValue"),
 )
-_AMOUNTS: dict[str, tuple[tuple[str, str], ...]] = {
+_VALUE_FIELDS: dict[str, tuple[tuple[str, str], ...]] = {
     "resource": _RESOURCE,
     "containerResource": _RESOURCE,
     "pods": (("averageValue", "{}AverageValue"),),
@@ -138,15 +138,15 @@ _AMOUNTS: dict[str, tuple[tuple[str, str], ...]] = {
 }
 
 
-def _selector_name(kind: str) -> str:
-    return "metricSelector" if kind == "external" else "selector"
+def _selector_name(source_field: str) -> str:
+    return "metricSelector" if source_field == "external" else "selector"
 
 
-def _old_metric(metric: Object, side: str) -> Object:
-    """Converts a metric of v2 for the annotation. side: "target" or "current"."""
+def _metric_to_v1(metric: Object, side: str) -> Object:
+    """Converts a v2 metric to its annotation form. `side` is "target" or "current"."""
     old: Object = {"type": metric.get("type", "")}
-    for kind, amounts in _AMOUNTS.items():
-        new = metric.get(kind)
+    for source_field, value_fields in _VALUE_FIELDS.items():
+        new = metric.get(source_field)
         if new is None:
             continue
         converted: Object = {field: new[field] for field in ("name", "container") if field in new}
@@ -155,36 +155,36 @@ def _old_metric(metric: Object, side: str) -> Object:
         if "metric" in new:
             converted["metricName"] = new["metric"].get("name", "")
             if "selector" in new["metric"]:
-                converted[_selector_name(kind)] = new["metric"]["selector"]
-        _copy(new.get(side) or {}, converted, [(here, there.format(side)) for here, there in amounts])
-        old[kind] = converted
+                converted[_selector_name(source_field)] = new["metric"]["selector"]
+        _copy(new.get(side) or {}, converted, [(here, there.format(side)) for here, there in value_fields])
+        old[source_field] = converted
     return old
 
 
-def _new_metric(metric: Object, side: str) -> Object:
+def _metric_to_v2(metric: Object, side: str) -> Object:
     new: Object = {"type": metric.get("type", "")}
-    for kind, amounts in _AMOUNTS.items():
-        old = metric.get(kind)
+    for source_field, value_fields in _VALUE_FIELDS.items():
+        old = metric.get(source_field)
         if not isinstance(old, dict):
             continue
         converted: Object = {field: old[field] for field in ("name", "container") if field in old}
-        if kind == "object" and "target" in old:
+        if source_field == "object" and "target" in old:
             converted["describedObject"] = old["target"]
         if "metricName" in old:
             converted["metric"] = {"name": old["metricName"]}
-            if _selector_name(kind) in old:
-                converted["metric"]["selector"] = old[_selector_name(kind)]
-        amount: Object = {}
-        _copy(old, amount, [(there.format(side), here) for here, there in amounts])
-        converted[side] = {"type": _target_type(amount), **amount} if side == "target" else amount
-        new[kind] = converted
+            if _selector_name(source_field) in old:
+                converted["metric"]["selector"] = old[_selector_name(source_field)]
+        values: Object = {}
+        _copy(old, values, [(there.format(side), here) for here, there in value_fields])
+        converted[side] = {"type": _target_type(values), **values} if side == "target" else values
+        new[source_field] = converted
     return new
 
 
-def _target_type(amount: Object) -> str:
-    if "averageUtilization" in amount:
+def _target_type(values: Object) -> str:
+    if "averageUtilization" in values:
         return "Utilization"
-    return "AverageValue" if "averageValue" in amount else "Value"
+    return "AverageValue" if "averageValue" in values else "Value"
 
 
 def _copy(source: Object, target: Object, names: list[tuple[str, str]]) -> None:
@@ -201,7 +201,7 @@ def _capitalized(name: str) -> str:
 
 
 def _to_internal(value: Any, fields: Object | None) -> Any:
-    """fields: the value's fields, each with its nested fields; None for a value without fields."""
+    """Converts a value to the internal form. `fields` maps its fields to their nested fields; it is None for a scalar."""
     if isinstance(value, list):
         return [_to_internal(each, fields) for each in value]
     if fields is None or not isinstance(value, dict):

@@ -1,1 +1,4 @@
-"""batch/v1: Job and CronJob, whose pods run to completion."""
+"""batch/v1: Job and CronJob, whose pods run to completion.
+
+Upstream: pkg/apis/batch.
+"""

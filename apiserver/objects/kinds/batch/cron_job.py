@@ -17,8 +17,8 @@ from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.meta import Column, CronError, Object, age, invalid, missing, parse_schedule
 
-_MAX_NAME = 52  # the names of its jobs are eleven characters longer
-_ZONE_PART = re.compile(r"[A-Za-z.\-_0-9+]{1,14}")
+_MAX_NAME = 52  # the names of its Jobs are 11 characters longer
+_ZONE_SEGMENT = re.compile(r"[A-Za-z.\-_0-9+]{1,14}")
 
 
 def _default(cron_job: Object) -> None:
@@ -44,8 +44,8 @@ def _validate(cron_job: Object) -> Causes:
     if job.get("selector") is not None:
         yield invalid("spec.jobTemplate.spec.selector", job["selector"], "`selector` will be auto-generated")
     if job.get("manualSelector"):
-        text = 'Unsupported value: true: supported values: "nil", "false"'
-        yield Cause("FieldValueNotSupported", text, "spec.jobTemplate.spec.manualSelector")
+        message = 'Unsupported value: true: supported values: "nil", "false"'
+        yield Cause("FieldValueNotSupported", message, "spec.jobTemplate.spec.manualSelector")
     yield from none_negative(spec, "spec", "successfulJobsHistoryLimit", "failedJobsHistoryLimit")
     if len(name) > _MAX_NAME:
         yield invalid("metadata.name", name, f"must be no more than {_MAX_NAME} characters")
@@ -71,7 +71,10 @@ def _validate_time_zone(zone: str, path: str) -> list[Cause]:
     if not zone:
         return [invalid(path, zone, "timeZone must be nil or non-empty string")]
     unknown = [invalid(path, zone, f"unknown time zone {zone}")]
-    if any(step in (".", "..") or step[:1] == "-" or not _ZONE_PART.fullmatch(step) for step in zone.split("/")):
+    if any(
+        segment in (".", "..") or segment[:1] == "-" or not _ZONE_SEGMENT.fullmatch(segment)
+        for segment in zone.split("/")
+    ):
         return unknown
     if zone.lower() == "local":
         why = "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones"

@@ -1,6 +1,6 @@
 """Job (batch/v1): runs pods until enough of them have succeeded.
 
-A job finds its pods by its uid: the server adds it to the selector and to the labels of the template when the job is created,
+A Job selects its pods by its UID. On create, the server adds the UID to the selector and to the template's labels,
 unless `manualSelector` is set.
 
 Upstream: pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry/batch/job.
@@ -32,7 +32,7 @@ from apiserver.objects.meta import (
 )
 
 _UID_LABEL, _NAME_LABEL = "batch.kubernetes.io/controller-uid", "batch.kubernetes.io/job-name"
-_OLD_UID_LABEL, _OLD_NAME_LABEL = "controller-uid", "job-name"
+_LEGACY_UID_LABEL, _LEGACY_NAME_LABEL = "controller-uid", "job-name"
 
 
 def _default(job: Object) -> None:
@@ -52,7 +52,7 @@ def _default(job: Object) -> None:
 
 
 def _copy_labels(job: Object) -> None:
-    """A job without labels gets those of its template."""
+    """Copies the template's labels to a Job that has none."""
     labels, metadata = job["spec"]["template"]["metadata"].get("labels"), job["metadata"]
     if labels and (not metadata.get("labels") or metadata["labels"] is labels):
         metadata["labels"] = dict(labels)
@@ -64,7 +64,12 @@ def _prepare_create(job: Object) -> None:
     if not spec.get("manualSelector"):
         name, uid = metadata.get("name", ""), metadata.get("uid", "")
         labels = spec["template"]["metadata"].setdefault("labels", {})
-        for label, value in ((_OLD_NAME_LABEL, name), (_NAME_LABEL, name), (_OLD_UID_LABEL, uid), (_UID_LABEL, uid)):
+        for label, value in (
+            (_LEGACY_NAME_LABEL, name),
+            (_NAME_LABEL, name),
+            (_LEGACY_UID_LABEL, uid),
+            (_UID_LABEL, uid),
+        ):
             labels.setdefault(label, value)
         spec.setdefault("selector", {}).setdefault("matchLabels", {}).setdefault(_UID_LABEL, uid)
     _copy_labels(job)
@@ -77,7 +82,7 @@ def _prepare_status(job: Object, old: Object) -> None:
 
 def _validate(job: Object) -> list[Cause]:
     spec, name = job.get("spec") or {}, job["metadata"].get("name", "")
-    causes = [*_validate_own_selector(job, spec), *validate_job_spec(spec, "spec")]
+    causes = [*_validate_generated_selector(job, spec), *validate_job_spec(spec, "spec")]
     given = spec.get("selector")
     if given is None:
         return [*causes, missing("spec.selector"), *labels_match(NOTHING, spec.get("template") or {})]
@@ -92,38 +97,40 @@ def _validate(job: Object) -> list[Cause]:
     return causes
 
 
-def _validate_own_selector(job: Object, spec: Object) -> list[Cause]:
-    """Without manualSelector, the selector must match the generated labels."""
+def _validate_generated_selector(job: Object, spec: Object) -> list[Cause]:
+    """Checks that the selector matches the generated labels, unless manualSelector is set."""
     uid, name, given = job["metadata"].get("uid", ""), job["metadata"].get("name", ""), spec.get("selector")
     if spec.get("manualSelector") or given is None or not uid:
         return []
     selector, problems = parse_selector(given)
-    if problems or selector.matches({_UID_LABEL: uid, _OLD_UID_LABEL: uid, _NAME_LABEL: name, _OLD_NAME_LABEL: name}):
+    if problems or selector.matches(
+        {_UID_LABEL: uid, _LEGACY_UID_LABEL: uid, _NAME_LABEL: name, _LEGACY_NAME_LABEL: name}
+    ):
         return []
     shown = {**given, "matchLabels": dict(sorted((given.get("matchLabels") or {}).items()))}
     return [invalid("spec.selector", shown, "`selector` not auto-generated")]
 
 
-_OF_QUEUES = ("nodeSelector", "tolerations", "schedulingGates")
+_SCHEDULING_DIRECTIVES = ("nodeSelector", "tolerations", "schedulingGates")
 
 
 def _validate_update(job: Object, old: Object) -> Causes:
-    """The pod template of a Job is immutable. Parallelism and suspension can change."""
+    """Validates an update. The pod template of a Job is immutable. Parallelism and suspension can change."""
     spec, before = job["spec"], old["spec"]
     yield from _validate_completions(spec, before)
     yield from unchanged(spec.get("selector"), "spec.selector", before.get("selector"))
-    template, known = nested(spec, "template"), nested(before, "template")
+    template, old_template = nested(spec, "template"), nested(before, "template")
     if _is_suspended_without_pods(old):
-        if _immutable_fields(nested(template, "spec")) != _immutable_fields(nested(known, "spec")):
+        if _immutable_fields(nested(template, "spec")) != _immutable_fields(nested(old_template, "spec")):
             yield invalid("spec.template.spec", template.get("spec"), "field is immutable")
-    elif template != known:
+    elif template != old_template:
         yield invalid("spec.template", spec.get("template"), "field is immutable")
     for field in ("completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"):
         yield from unchanged(spec.get(field), f"spec.{field}", before.get(field))
 
 
 def _validate_completions(spec: Object, before: Object) -> list[Cause]:
-    """An indexed job can change its completions, if parallelism has the same value."""
+    """Validates a change of completions. Only an Indexed Job may change them, in tandem with parallelism."""
     now, was = spec.get("completions"), before.get("completions")
     if now == was:
         return []
@@ -135,15 +142,18 @@ def _validate_completions(spec: Object, before: Object) -> list[Cause]:
 
 
 def _is_suspended_without_pods(job: Object) -> bool:
-    """Whether the Job is suspended and has no pods, so that queueing systems may change its scheduling directives."""
+    """Returns whether the Job is suspended and has no pods. Its scheduling directives are then mutable.
+
+    Queueing systems rely on this.
+    """
     status = job.get("status") or {}
     is_stopped = status.get("startTime") is None or is_condition_true(job, "Suspended")
     return bool(job["spec"].get("suspend")) and is_stopped and not status.get("active")
 
 
 def _immutable_fields(spec: Object) -> Object:
-    """The immutable pod fields of a suspended Job: all but the scheduling directives and container resources."""
-    fixed = {name: value for name, value in spec.items() if name not in _OF_QUEUES}
+    """Returns the immutable pod fields of a suspended Job: all but scheduling directives and container resources."""
+    fixed = {name: value for name, value in spec.items() if name not in _SCHEDULING_DIRECTIVES}
     fixed["affinity"] = {name: value for name, value in nested(spec, "affinity").items() if name != "nodeAffinity"}
     for field in ("containers", "initContainers"):
         fixed[field] = [{**container, "resources": None} for container in spec.get(field) or ()]
@@ -151,11 +161,11 @@ def _immutable_fields(spec: Object) -> Object:
 
 
 def _duration(job: Object, now: float) -> str:
-    started, ended = find_field(job, "status.startTime"), find_field(job, "status.completionTime")
-    return human_duration((parse_time(ended) if ended else now) - parse_time(started)) if started else ""
+    started, completed = find_field(job, "status.startTime"), find_field(job, "status.completionTime")
+    return human_duration((parse_time(completed) if completed else now) - parse_time(started)) if started else ""
 
 
-def _status_word(job: Object) -> str:
+def _format_status(job: Object) -> str:
     for condition in ("Complete", "Failed"):
         if is_condition_true(job, condition):
             return condition
@@ -167,7 +177,7 @@ def _status_word(job: Object) -> str:
 
 
 def _completions(job: Object) -> str:
-    """A job without completions needs one successful pod of all that run in parallel."""
+    """Formats the Completions column. Without `completions`, a Job needs only one of its parallel pods to succeed."""
     spec, succeeded = nested(job, "spec"), nested(job, "status").get("succeeded", 0)
     parallelism = spec.get("parallelism", 0)
     if "completions" in spec:
@@ -179,7 +189,7 @@ RESOURCE = declare(
     "batch/v1 jobs",
     table=table_of(
         NAME,
-        column("Status", _status_word, description="Status of the job."),
+        column("Status", _format_status, description="Status of the job."),
         column("Completions", _completions),
         Cell(Column("Duration", description="Time required to complete the job."), _duration),
         AGE,

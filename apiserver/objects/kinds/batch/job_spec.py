@@ -37,8 +37,8 @@ from apiserver.objects.meta import (
 INDEXED, NON_INDEXED = "Indexed", "NonIndexed"
 
 _COUNTS = ("parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "ttlSecondsAfterFinished")
-_MANY, _FEW = 100_000, 10_000
-"""Limits for indexed Jobs."""
+_INDEXED_LIMIT, _HIGH_COMPLETIONS_LIMIT = 100_000, 10_000
+"""Limits for Indexed Jobs: the general one, and the one for Jobs with very many completions."""
 _MAX_SUCCEEDED_INDEXES_BYTES = 64 * 1024
 _MAX_MANAGER_BYTES = 63
 _ACTIONS = enum("v1.PodFailurePolicyAction")
@@ -86,14 +86,14 @@ def _validate_indexes(spec: Object, path: str) -> Causes:
     if mode == INDEXED:
         if spec.get("completions") is None:
             yield missing(f"{path}.completions", "when completion mode is Indexed")
-        if spec.get("parallelism", 0) > _MANY:
-            why = f"must be less than or equal to {_MANY} when completion mode is Indexed"
+        if spec.get("parallelism", 0) > _INDEXED_LIMIT:
+            why = f"must be less than or equal to {_INDEXED_LIMIT} when completion mode is Indexed"
             yield invalid(f"{path}.parallelism", spec["parallelism"], why)
         if failed is not None and spec.get("completions") is not None and failed > spec["completions"]:
             yield invalid(f"{path}.maxFailedIndexes", failed, "must be less than or equal to completions")
-        if failed is not None and failed > _MANY:
-            yield invalid(f"{path}.maxFailedIndexes", failed, f"must be less than or equal to {_MANY}")
-        if per_index is not None and spec.get("completions", 0) > _MANY:
+        if failed is not None and failed > _INDEXED_LIMIT:
+            yield invalid(f"{path}.maxFailedIndexes", failed, f"must be less than or equal to {_INDEXED_LIMIT}")
+        if per_index is not None and spec.get("completions", 0) > _INDEXED_LIMIT:
             yield from _validate_many_indexes(spec, path)
         return
     for field, value in (("backoffLimitPerIndex", per_index), ("maxFailedIndexes", failed)):
@@ -102,17 +102,18 @@ def _validate_indexes(spec: Object, path: str) -> Causes:
 
 
 def _validate_many_indexes(spec: Object, path: str) -> Causes:
-    """The status lists failed indexes, so a Job with very many indexes has tighter limits."""
+    """Applies the tighter limits for a Job with very many indexes. They exist because the status lists failed indexes."""
     why = (
-        f"must be less than or equal to {_FEW} when completions are above {_MANY} and used with backoff limit per index"
+        f"must be less than or equal to {_HIGH_COMPLETIONS_LIMIT} when completions are above {_INDEXED_LIMIT} "
+        "and used with backoff limit per index"
     )
     yield from (
         invalid(f"{path}.{field}", spec[field], why)
         for field in ("parallelism", "maxFailedIndexes")
-        if spec.get(field, 0) > _FEW
+        if spec.get(field, 0) > _HIGH_COMPLETIONS_LIMIT
     )
     if spec.get("maxFailedIndexes") is None:
-        yield missing(f"{path}.maxFailedIndexes", f"must be specified when completions is above {_MANY}")
+        yield missing(f"{path}.maxFailedIndexes", f"must be specified when completions is above {_INDEXED_LIMIT}")
 
 
 def _validate_failure_policy(spec: Object, path: str) -> Causes:
@@ -132,10 +133,10 @@ def _validate_failure_policy(spec: Object, path: str) -> Causes:
         codes, conditions = rule.get("onExitCodes"), rule.get("onPodConditions") or []
         if codes is not None:
             yield from _validate_exit_codes(codes, f"{where}.onExitCodes", names)
-        for place, condition in enumerate(conditions):
-            spot = f"{where}.onPodConditions[{place}]"
-            yield from label_name(condition.get("type", ""), f"{spot}.type")
-            yield from choice(condition.get("status"), f"{spot}.status", ("False", "True", "Unknown"))
+        for position, condition in enumerate(conditions):
+            condition_path = f"{where}.onPodConditions[{position}]"
+            yield from label_name(condition.get("type", ""), f"{condition_path}.type")
+            yield from choice(condition.get("status"), f"{condition_path}.status", ("False", "True", "Unknown"))
         if codes is not None and conditions:
             yield invalid_without_value(where, "specifying both OnExitCodes and OnPodConditions is not supported")
         if codes is None and not conditions:
@@ -191,15 +192,15 @@ def _validate_success_policy(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def parse_indexes(path: str, text: str, completions: int) -> tuple[list[range], list[Cause]]:
+def parse_indexes(path: str, indexes: str, completions: int) -> tuple[list[range], list[Cause]]:
     """Parses completion indexes such as "1,3-5". Returns their ranges and the validation errors."""
     last, found = -1, []
     try:
-        for part in text.split(",") if text else ():
-            limits = part.split("-")
+        for interval in indexes.split(",") if indexes else ():
+            limits = interval.split("-")
             if len(limits) > 2:
                 why = "violates the requirement that an index interval can have at most two parts separated by '-'"
-                raise ValueError(f"the fragment {shown(part)} {why}")
+                raise ValueError(f"the fragment {shown(interval)} {why}")
             for limit in limits:
                 if not (limit.isascii() and limit.isdigit() and len(limit) < 19):
                     raise ValueError(f"cannot convert string to integer for index: {shown(limit)}")
@@ -210,23 +211,23 @@ def parse_indexes(path: str, text: str, completions: int) -> tuple[list[range], 
                 last = int(limit)
             found.append(range(int(limits[0]), last + 1))
     except ValueError as error:
-        return [], [invalid(path, text, f"error parsing {path.rpartition('.')[2]}: {error}")]
+        return [], [invalid(path, indexes, f"error parsing {path.rpartition('.')[2]}: {error}")]
     return found, []
 
 
 def warn_of_job_spec(path: str) -> Callable[[Object, Object | None], list[str]]:
-    """A warn hook for the job's spec at `path`."""
+    """Returns a warn hook for the JobSpec at `path`."""
     warn_of_pods = warn_of_template(f"{path}.template", names_pods=True)
 
     def warn(obj: Object, old: Object | None) -> list[str]:
         spec, found = find_field(obj, path, {}), warn_of_pods(obj, old)
         is_large = spec.get("completions", 0) > 100_000 and spec.get("parallelism", 0) > 10_000
         if is_large and spec.get("completionMode") == INDEXED and is_spec_new(obj, old):
-            text = (
+            message = (
                 "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, "
                 "Kubernetes might not be able to track completedIndexes when a big number of indexes fail"
             )
-            found.append(f"{path}: {text}")
+            found.append(f"{path}: {message}")
         return found
 
     return warn

@@ -1,1 +1,4 @@
-"""certificates.k8s.io/v1: CertificateSigningRequest, PodCertificateRequest and ClusterTrustBundle."""
+"""certificates.k8s.io/v1: CertificateSigningRequest, PodCertificateRequest and ClusterTrustBundle.
+
+Upstream: pkg/apis/certificates.
+"""

@@ -39,7 +39,7 @@ def _prepare_update(request: Object, old: Object) -> None:
 
 
 def _prepare_status_update(request: Object, old: Object) -> None:
-    """A write to /status, which signers use, cannot change the conditions Approved and Denied.
+    """Prepares a write to /status, which signers use. It cannot change the Approved and Denied conditions.
 
     Validation rejects a write that adds or removes one.
     """
@@ -51,7 +51,7 @@ def _prepare_status_update(request: Object, old: Object) -> None:
 
 
 def _prepare_approval(request: Object, old: Object) -> None:
-    """A write to the subresource `approval` changes only the conditions."""
+    """Prepares a write to the `approval` subresource, which changes only the conditions."""
     replace_status(request, old)
     status = dict(old.get("status") or {})
     status.pop("conditions", None)
@@ -83,7 +83,7 @@ def _validate(request: Object) -> Causes:
 
 
 def _validate_conditions(conditions: list[Object]) -> Causes:
-    """A request can be Approved or Denied, but not both, and these conditions can only be True."""
+    """Validates the conditions. Approved and Denied are mutually exclusive, and can only be True."""
     kinds = [condition.get("type", "") for condition in conditions]
     for index, kind in enumerate(kinds):
         where, status = f"status.conditions[{index}]", conditions[index].get("status", "")
@@ -112,11 +112,11 @@ def _validate_status(request: Object, old: Object) -> Causes:
             yield invalid("status.certificate", "<certificate data>", problem)
 
 
-def _certificate_problem(text: str) -> str:
-    """The error in a PEM certificate chain; "" if it is valid."""
+def _certificate_problem(pem: str) -> str:
+    """Returns the error in a PEM certificate chain, or "" if it is valid."""
     from apiserver.objects.kinds.certificates.x509 import find_certificate, pem_blocks  # slow to import
 
-    blocks = pem_blocks(text)
+    blocks = pem_blocks(pem)
     for block in blocks:
         if block.kind != "CERTIFICATE":
             return f'only CERTIFICATE PEM blocks are allowed, found "{block.kind}"'
@@ -128,7 +128,7 @@ def _certificate_problem(text: str) -> str:
 
 
 def _validate_update(request: Object, old: Object) -> Causes:
-    """Decisions cannot be revoked, and an issued certificate cannot change."""
+    """Rejects an update that revokes a decision or changes an issued certificate."""
     now, certificate = [each.get("type") for each in _conditions(request)], nested(old, "status").get("certificate")
     yield from (
         forbidden("status.conditions", f'updates may not remove a condition of type "{kind}"')
@@ -139,11 +139,11 @@ def _validate_update(request: Object, old: Object) -> Causes:
         yield forbidden("status.certificate", "updates may not change a certificate that has been issued")
 
 
-def _duration_text(seconds: int | None) -> str:
+def _format_duration(seconds: int | None) -> str:
     return NONE if seconds is None else human_duration(seconds)
 
 
-def _status_words(request: Object) -> str:
+def _format_conditions(request: Object) -> str:
     types = {condition.get("type") for condition in _conditions(request)}
     words = [_DENIED if _DENIED in types else _APPROVED if _APPROVED in types else "Pending"]
     words += [_FAILED] if _FAILED in types else []
@@ -158,8 +158,8 @@ RESOURCE = declare(
         AGE,
         column("SignerName", "spec.signerName", NONE),
         column("Requestor", "spec.username"),
-        column("RequestedDuration", "spec.expirationSeconds", None, show=_duration_text),
-        column("Condition", _status_words),
+        column("RequestedDuration", "spec.expirationSeconds", None, show=_format_duration),
+        column("Condition", _format_conditions),
     ),
     check_name=check_path_segment,
     field_labels={"spec.signerName": field_reader("spec", "signerName")},

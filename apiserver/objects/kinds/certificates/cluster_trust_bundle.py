@@ -17,7 +17,7 @@ _MAX_BYTES = 1024 * 1024
 
 
 def _check_name(name: str, signer: str) -> list[str]:
-    """The name of a signer's bundle begins with the signer: example.com:signer:name."""
+    """Returns the errors of a bundle's name. A signer's bundle has the signer as prefix: example.com:signer:name."""
     if not signer:
         if ":" in name:
             return ['ClusterTrustBundle without signer name must not have ":" in its name']
@@ -28,14 +28,14 @@ def _check_name(name: str, signer: str) -> list[str]:
     return check_dns1123_subdomain(name.removeprefix(prefix))
 
 
-def _validate_certificates(text: str) -> list[Cause]:
+def _validate_certificates(pem: str) -> list[Cause]:
     from apiserver.objects.kinds.certificates import x509  # slow to import
 
-    if len(text.encode()) > _MAX_BYTES:
+    if len(pem.encode()) > _MAX_BYTES:
         return [too_long("spec.trustBundle", _MAX_BYTES)]
     problems = []
     found: dict[bytes, list[int]] = {}
-    for index, block in enumerate(x509.pem_blocks(text)):
+    for index, block in enumerate(x509.pem_blocks(pem)):
         if block.kind != x509.CERTIFICATE:
             problems.append(f"entry {index} has bad block type: {block.kind}")
         elif block.has_headers:

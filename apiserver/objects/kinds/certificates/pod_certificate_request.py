@@ -15,7 +15,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, conditions, never_change
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import default_fields, empty_status, replace_only_status
-from apiserver.objects.kinds.tables import NAME, column, labels_text, nested, table_of
+from apiserver.objects.kinds.tables import NAME, column, format_labels, nested, table_of
 from apiserver.objects.meta import (
     Object,
     check_dns1123_subdomain,
@@ -55,7 +55,7 @@ def _validate(request: Object) -> list[Cause]:
 
 
 def _validate_request(content: bytes) -> list[Cause]:
-    """Validates the PKCS #10 request. Signers use only its public key, so nothing else in it is checked but the signature."""
+    """Validates the key and the signature of the PKCS #10 request. Signers use only its public key."""
     from apiserver.objects.kinds.certificates import x509  # slow to import
 
     path = "spec.stubPKCS10Request"
@@ -80,16 +80,19 @@ def _validate_request(content: bytes) -> list[Cause]:
 
 def _decisions(request: Object) -> list[str]:
     found = [condition.get("type", "") for condition in nested(request, "status").get("conditions") or ()]
-    return [kind for kind in found if kind in _DECISIONS]
+    return [type_ for type_ in found if type_ in _DECISIONS]
 
 
 def _validate_status(request: Object, old: Object) -> Causes:
-    """The status has at most one decision, and does not change after it. Only an issued request has other fields."""
+    """Validates the status. It has at most one decision, and is immutable afterwards.
+
+    Only an issued request has fields other than conditions.
+    """
     status, causes, path = nested(request, "status"), [], "status.conditions"
     for index, condition in enumerate(status.get("conditions") or ()):
-        kind, value = condition.get("type", ""), condition.get("status", "")
-        if kind not in _DECISIONS:
-            causes.append(not_supported(f"{path}[{index}].type", kind, _DECISIONS))
+        type_, value = condition.get("type", ""), condition.get("status", "")
+        if type_ not in _DECISIONS:
+            causes.append(not_supported(f"{path}[{index}].type", type_, _DECISIONS))
         elif value != "True":
             causes.append(not_supported(f"{path}[{index}].status", value, ("True",)))
     if len(_decisions(request)) > 1:
@@ -111,7 +114,7 @@ def _validate_status(request: Object, old: Object) -> Causes:
 
 
 def _validate_chain(request: Object) -> Causes:
-    """Validates the issued certificate, which is the first of the chain, and that the others are certificates."""
+    """Validates the leaf certificate, which is the first of the chain, and that the intermediates parse."""
     from apiserver.objects.kinds.certificates import x509  # slow to import
 
     spec, status, path = request["spec"], request["status"], "status.certificateChain"
@@ -123,13 +126,13 @@ def _validate_chain(request: Object) -> Causes:
         return [invalid(path, chain, "issued certificate chain must contain at least one certificate")]
     if any(block.kind != x509.CERTIFICATE for block in blocks):
         return [invalid(path, chain, "issued certificate chain must consist entirely of CERTIFICATE PEM blocks")]
-    leaf, *others = [x509.find_certificate(block.content) for block in blocks]
+    leaf, *intermediates = [x509.find_certificate(block.content) for block in blocks]
     if leaf is None:
         return [invalid(path, chain, "leaf certificate does not parse as valid X.509")]
-    if None in others:
+    if None in intermediates:
         return [invalid(path, chain, "intermediate certificate does not parse as valid X.509")]
-    asked = x509.find_request(b64decode(spec["stubPKCS10Request"]))
-    if asked is None or x509.find_key(leaf) != x509.find_key(asked):
+    csr = x509.find_request(b64decode(spec["stubPKCS10Request"]))
+    if csr is None or x509.find_key(leaf) != x509.find_key(csr):
         return [invalid(path, chain, "leaf certificate was not issued to the requested public key")]
     begin_s, end_s = leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
     if end_s - begin_s < _HOUR_S:
@@ -167,7 +170,7 @@ RESOURCE = declare(
         column("NodeName", "spec.nodeName"),
         column("SignerName", "spec.signerName"),
         column("State", lambda request: (_decisions(request) or ["Pending"])[-1]),
-        column("UnverifiedUserAnnotations", "spec.unverifiedUserAnnotations", None, show=labels_text),
+        column("UnverifiedUserAnnotations", "spec.unverifiedUserAnnotations", None, show=format_labels),
     ),
     field_labels={
         "spec.signerName": field_reader("spec", "signerName"),

@@ -1,6 +1,8 @@
 """Parses the PEM blocks, X.509 certificates and PKCS #10 requests that API objects contain.
 
 Import this module lazily: it loads `cryptography`, which takes longer than loading all kinds.
+
+Upstream: Go's encoding/pem, crypto/x509 and crypto/tls.
 """
 
 from __future__ import annotations
@@ -31,10 +33,10 @@ class PemBlock(NamedTuple):
     content: bytes
 
 
-def pem_blocks(text: str) -> list[PemBlock]:
+def pem_blocks(pem: str) -> list[PemBlock]:
     """Parses PEM blocks. Skips anything between them, and blocks without valid base64."""
     blocks = []
-    for kind, body in _BLOCK.findall(text):
+    for kind, body in _BLOCK.findall(pem):
         lines = body.split("\n")
         encoded = [line.strip() for line in lines if ":" not in line]
         try:
@@ -45,7 +47,7 @@ def pem_blocks(text: str) -> list[PemBlock]:
 
 
 def find_certificate(content: bytes) -> Certificate | None:
-    """Parses a DER certificate; None if it is invalid."""
+    """Parses a DER certificate. Returns None if it is invalid."""
     try:
         return load_der_x509_certificate(content)
     except ValueError:
@@ -53,7 +55,7 @@ def find_certificate(content: bytes) -> Certificate | None:
 
 
 def find_request(content: bytes) -> CertificateSigningRequest | None:
-    """Parses a DER certificate request; None if it is invalid."""
+    """Parses a DER certificate request. Returns None if it is invalid."""
     try:
         return load_der_x509_csr(content)
     except ValueError:
@@ -61,7 +63,7 @@ def find_request(content: bytes) -> CertificateSigningRequest | None:
 
 
 def is_ca(certificate: Certificate) -> bool:
-    """Whether the certificate is that of a certificate authority (CA)."""
+    """Returns whether the certificate is that of a certificate authority (CA)."""
     try:
         return certificate.extensions.get_extension_for_class(BasicConstraints).value.ca
     except (ExtensionNotFound, ValueError):
@@ -69,7 +71,7 @@ def is_ca(certificate: Certificate) -> bool:
 
 
 def find_key(source: Certificate | CertificateSigningRequest) -> Any:
-    """The public key. None: its type is unknown, or its content is not valid."""
+    """Returns the public key, or None if its type is unsupported or its content is invalid."""
     try:
         return source.public_key()
     except (UnsupportedAlgorithm, ValueError):
@@ -77,7 +79,10 @@ def find_key(source: Certificate | CertificateSigningRequest) -> Any:
 
 
 def key_type(key: Any) -> tuple[str, str]:
-    """The algorithm and its parameter: ("RSA", "3072"), ("ECDSA", "secp256r1") or ("Ed25519", ""). Any other key: ("", "")."""
+    """Returns a key's algorithm and parameter: ("RSA", "3072"), ("ECDSA", "secp256r1") or ("Ed25519", "").
+
+    For any other key it returns ("", "").
+    """
     if isinstance(key, rsa.RSAPublicKey):
         return "RSA", str(key.key_size)
     if isinstance(key, ec.EllipticCurvePublicKey):
@@ -85,16 +90,16 @@ def key_type(key: Any) -> tuple[str, str]:
     return ("Ed25519" if isinstance(key, ed25519.Ed25519PublicKey) else ""), ""
 
 
-def explain_pair(certificates: str, key: str) -> str:
-    """Why a PEM certificate and key are not a usable TLS key pair, as Go's crypto/tls reports it; "" if they are."""
+def key_pair_error(certificates: str, key: str) -> str:
+    """Returns the error of Go's crypto/tls for a PEM certificate and key, or "" if they are a valid key pair."""
     blocks, keys = pem_blocks(certificates), pem_blocks(key)
-    own = next((block for block in blocks if block.kind == CERTIFICATE), None)
+    leaf = next((block for block in blocks if block.kind == CERTIFICATE), None)
     private = next((block for block in keys if block.kind.endswith(_PRIVATE_KEY)), None)
-    if own is None:
+    if leaf is None:
         return _missing_block(blocks, "certificate", f'"{CERTIFICATE}" PEM block')
     if private is None:
         return _missing_block(keys, "key", f'PEM block with type ending in "{_PRIVATE_KEY}"')
-    certificate = find_certificate(own.content)
+    certificate = find_certificate(leaf.content)
     if certificate is None:
         return "x509: malformed certificate"
     try:

@@ -1,1 +1,4 @@
-"""coordination.k8s.io/v1: leases."""
+"""coordination.k8s.io/v1: Lease.
+
+Upstream: pkg/apis/coordination.
+"""

@@ -1,1 +1,4 @@
-"""The kinds of the core API group (v1)."""
+"""The kinds of the core API group (v1).
+
+Upstream: pkg/apis/core.
+"""

@@ -24,12 +24,12 @@ def validate_keys(obj: Object, field: str) -> list[Cause]:
 
 
 def decoded_bytes(data: Object) -> int:
-    """The total size of the base64 values after decoding."""
-    return sum(len(b64decode(text)) for text in data.values() if text)
+    """Returns the total size of the base64 values after decoding."""
+    return sum(len(b64decode(value)) for value in data.values() if value)
 
 
 def validate_immutable(obj: Object, old: Object, *fields: str) -> list[Cause]:
-    """An immutable object stays immutable, and its `fields` do not change."""
+    """Rejects an update of an immutable object that unsets `immutable` or changes one of `fields`."""
     if not old.get("immutable"):
         return []
     causes = [] if obj.get("immutable") else [forbidden("immutable", _IMMUTABLE)]
@@ -41,11 +41,11 @@ def _validate(config_map: Object) -> list[Cause]:
     causes = validate_keys(config_map, "data")
     causes += [invalid(f"data[{key}]", key, "duplicate of key present in binaryData") for key in data if key in binary]
     causes += validate_keys(config_map, "binaryData")
-    size_bytes = sum(len(text.encode()) for text in data.values()) + decoded_bytes(binary)
+    size_bytes = sum(len(value.encode()) for value in data.values()) + decoded_bytes(binary)
     return [*causes, too_long("[]", MAX_DATA_BYTES)] if size_bytes > MAX_DATA_BYTES else causes
 
 
-_DATA_TEXT = (
+_DATA_DESCRIPTION = (
     "Data contains the configuration data. Each key must consist of alphanumeric characters, '-', '_' or '.'. Values "
     "with non-UTF-8 byte sequences must use the BinaryData field. The keys stored in Data must not overlap with the "
     "keys in the BinaryData field, this is enforced during validation process."
@@ -58,7 +58,7 @@ def _count(config_map: Object) -> int:
 
 RESOURCE = declare(
     "v1 configmaps",
-    table=table_of(NAME, column("Data", _count, description=_DATA_TEXT), AGE),
+    table=table_of(NAME, column("Data", _count, description=_DATA_DESCRIPTION), AGE),
     validate=_validate,
     validate_update=lambda config_map, old: validate_immutable(config_map, old, "data", "binaryData"),
 )

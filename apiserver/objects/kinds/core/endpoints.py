@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.discovery.endpoint_slice import is_of_api_server
+from apiserver.objects.kinds.discovery.endpoint_slice import is_api_server_endpoints
 from apiserver.objects.kinds.fields import choice, dns_label, dns_subdomain, ip, label_name, optional, port_number
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, shortened, table_of
-from apiserver.objects.meta import IP_TEXT, Object, check_dns1123_label, invalid, missing
+from apiserver.objects.meta import INVALID_IP, Object, check_dns1123_label, invalid, missing
 
 
 def _default(endpoints: Object) -> None:
@@ -22,26 +22,26 @@ def _default(endpoints: Object) -> None:
 
 
 def _validate(endpoints: Object) -> Causes:
-    own = is_of_api_server(endpoints)
+    is_api_server = is_api_server_endpoints(endpoints)
     for index, subset in enumerate(endpoints.get("subsets") or ()):
         where = f"subsets[{index}]"
         if not subset.get("addresses") and not subset.get("notReadyAddresses"):
             yield missing(where, "must specify `addresses` or `notReadyAddresses`")
         for field in ("addresses", "notReadyAddresses"):
-            for place, address in enumerate(subset.get(field) or ()):
-                path = f"{where}.{field}[{place}]"
-                wrong = ip(address.get("ip", ""), f"{path}.ip")
-                yield from wrong
+            for position, address in enumerate(subset.get(field) or ()):
+                path = f"{where}.{field}[{position}]"
+                errors = ip(address.get("ip", ""), f"{path}.ip")
+                yield from errors
                 yield from optional(address.get("hostname"), f"{path}.hostname", check_dns1123_label)
                 if address.get("nodeName") is not None:
                     yield from dns_subdomain(address["nodeName"], f"{path}.nodeName")
-                if wrong and wrong[0].message.endswith(IP_TEXT):  # reported twice, as in Kubernetes
+                if errors and errors[0].message.endswith(INVALID_IP):  # reported twice, as in Kubernetes
                     yield invalid(f"{path}.ip", address.get("ip", ""), "must be a valid IP address")
-                elif not wrong and not own:
+                elif not errors and not is_api_server:
                     yield from ip(address["ip"], f"{path}.ip", special=False)
         ports = subset.get("ports") or []
-        for place, entry in enumerate(ports):
-            path = f"{where}.ports[{place}]"
+        for position, entry in enumerate(ports):
+            path = f"{where}.ports[{position}]"
             if entry.get("name"):
                 yield from dns_label(entry["name"], f"{path}.name")
             elif len(ports) > 1:

@@ -18,14 +18,14 @@ from apiserver.objects.kinds.tables import NAME, Table, name_of
 from apiserver.objects.meta import Column, Object, age, invalid, missing
 
 # Fields that are always present.
-_ALWAYS_THERE: Object = {
+_ALWAYS_PRESENT: Object = {
     "firstTimestamp": None,
     "lastTimestamp": None,
     "eventTime": None,
     "reportingComponent": "",
     "reportingInstance": "",
 }
-_FIXED = (
+_IMMUTABLE_FIELDS = (
     "involvedObject", "reason", "message", "source", "firstTimestamp", "lastTimestamp", "count", "reportingComponent",
     "reportingInstance", "action", "related", "type", "eventTime",
 )  # fmt: skip
@@ -34,20 +34,22 @@ _FIXED = (
 def _default(event: Object) -> None:
     event.setdefault("involvedObject", {})
     event.setdefault("source", {})
-    for field, value in _ALWAYS_THERE.items():
+    for field, value in _ALWAYS_PRESENT.items():
         event.setdefault(field, value)
 
 
 def validate_any_event(event: Object, controller: str) -> Causes:
-    """Validates events of both API groups. controller: the group's name for the field reportingComponent.
+    """Validates an event of either API group. `controller` is the group's name for the field reportingComponent.
 
     An event is in the namespace of its object; events of cluster-scoped objects are in "default" or "kube-system". An
     event with `eventTime` is of the new form, and may refer to an object in another namespace.
     """
-    about = (event.get("involvedObject") or {}).get("namespace", "")
+    involved = (event.get("involvedObject") or {}).get("namespace", "")
     namespace, is_new = event["metadata"].get("namespace", ""), event.get("eventTime") is not None
-    if (not about and namespace not in ("default", "kube-system")) or (about and about != namespace and not is_new):
-        yield invalid("involvedObject.namespace", about, "does not match event.namespace")
+    if (not involved and namespace not in ("default", "kube-system")) or (
+        involved and involved != namespace and not is_new
+    ):
+        yield invalid("involvedObject.namespace", involved, "does not match event.namespace")
     if not is_new:  # there are no other rules for events of the old form
         return
     component = event.get("reportingComponent") or ""
@@ -67,7 +69,7 @@ def validate_any_event(event: Object, controller: str) -> Causes:
 def _validate_update(event: Object, old: Object) -> list[Cause]:
     if old.get("eventTime") is None:
         return []
-    return [cause for field in _FIXED for cause in unchanged(event.get(field), field, old.get(field))]
+    return [cause for field in _IMMUTABLE_FIELDS for cause in unchanged(event.get(field), field, old.get(field))]
 
 
 _COLUMNS = (
@@ -85,7 +87,7 @@ _COLUMNS = (
 
 
 def _row(event: Object, now: float) -> list[Any]:
-    about, source, series = event.get("involvedObject") or {}, event.get("source") or {}, event.get("series")
+    involved, source, series = event.get("involvedObject") or {}, event.get("source") or {}, event.get("series")
     first = event.get("firstTimestamp") or event.get("eventTime")
     last = event.get("lastTimestamp") or first
     count = event.get("count") or 1
@@ -93,13 +95,13 @@ def _row(event: Object, now: float) -> list[Any]:
         last, count = series.get("lastObservedTime"), series.get("count", 0)
     component = source.get("component") or event.get("reportingComponent") or ""
     instance = source.get("host") or event.get("reportingInstance")
-    kind = about.get("kind", "").lower()
+    kind = involved.get("kind", "").lower()
     return [
         age(last, now),
         event.get("type", ""),
         event.get("reason", ""),
-        f"{kind}/{about['name']}" if about.get("name") else kind,
-        about.get("fieldPath", ""),
+        f"{kind}/{involved['name']}" if involved.get("name") else kind,
+        involved.get("fieldPath", ""),
         f"{component}, {instance}" if instance else component,
         event.get("message", "").strip(),
         age(first, now),

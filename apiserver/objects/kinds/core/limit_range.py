@@ -6,14 +6,14 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 from __future__ import annotations
 
 from apiserver.errors import Causes
-from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import label_name, unique
-from apiserver.objects.kinds.resource_lists import container_resource_name, resource_name
+from apiserver.objects.limit_types.declare import declare
+from apiserver.objects.limit_types.fields import label_name, unique
+from apiserver.objects.limit_types.resource_lists import container_resource_name, resource_name
 from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_quantity
 
 _TYPES = ("Container", "PersistentVolumeClaim", "Pod")
-_AMOUNTS = ("max", "min", "default", "defaultRequest", "maxLimitRequestRatio")
-# (field with the smaller quantity, field with the larger one, field of the error, message if the order is violated)
+_QUANTITY_FIELDS = ("max", "min", "default", "defaultRequest", "maxLimitRequestRatio")
+# Each entry is (field of the smaller quantity, field of the larger one, field of the error, error message).
 _ORDER = (
     ("min", "max", "min", "min value {0} is greater than max value {1}"),
     ("min", "defaultRequest", "defaultRequest", "min value {0} is greater than default request value {1}"),
@@ -25,7 +25,7 @@ _ORDER = (
 
 
 def _default(limit_range: Object) -> None:
-    """The default limit of a container is the maximum. Its default request is that limit, or else the minimum."""
+    """Sets defaults. A container's default limit is the maximum; its default request is that limit, or the minimum."""
     metadata, spec = limit_range["metadata"], limit_range.setdefault("spec", {})
     if not metadata.get("name") and metadata.get("uid"):
         metadata["name"] = metadata["uid"]  # only this kind needs no name
@@ -35,47 +35,48 @@ def _default(limit_range: Object) -> None:
             continue
         default = {**(item.get("max") or {}), **(item.get("default") or {})}
         request = {**(item.get("min") or {}), **default, **(item.get("defaultRequest") or {})}
-        for field, amounts in (("default", default), ("defaultRequest", request)):
-            if amounts:
-                item[field] = amounts
+        for field, quantities in (("default", default), ("defaultRequest", request)):
+            if quantities:
+                item[field] = quantities
 
 
 def _validate(limit_range: Object) -> Causes:
-    kinds: set[str] = set()
+    limit_types: set[str] = set()
     for index, limit in enumerate((limit_range.get("spec") or {}).get("limits") or ()):
-        where, kind = f"spec.limits[{index}]", limit.get("type", "")
-        wrong = label_name(kind, f"{where}.type")
-        yield from wrong
-        if not wrong and "/" not in kind and kind not in _TYPES:
-            yield invalid(f"{where}.type", kind, "must be a standard limit type or fully qualified")
-        yield from unique(kind, f"{where}.type", kinds)
-        yield from _limit(limit, where, kind)
+        where, limit_type = f"spec.limits[{index}]", limit.get("type", "")
+        errors = label_name(limit_type, f"{where}.type")
+        yield from errors
+        if not errors and "/" not in limit_type and limit_type not in _TYPES:
+            yield invalid(f"{where}.type", limit_type, "must be a standard limit type or fully qualified")
+        yield from unique(limit_type, f"{where}.type", limit_types)
+        yield from _validate_limit(limit, where, limit_type)
 
 
-def _limit(limit: Object, path: str, kind: str) -> Causes:
-    amounts: dict[str, Object] = {field: limit.get(field) or {} for field in _AMOUNTS}
-    for field, given in amounts.items():
-        if kind != "Pod" or field not in ("default", "defaultRequest"):
-            check = container_resource_name if kind in ("Container", "Pod") else resource_name
+def _validate_limit(limit: Object, path: str, limit_type: str) -> Causes:
+    quantities: dict[str, Object] = {field: limit.get(field) or {} for field in _QUANTITY_FIELDS}
+    for field, given in quantities.items():
+        if limit_type != "Pod" or field not in ("default", "defaultRequest"):
+            check = container_resource_name if limit_type in ("Container", "Pod") else resource_name
             yield from (cause for name in given for cause in check(name, f"{path}.{field}[{name}]"))
         elif given:
             yield forbidden(f"{path}.{field}", "may not be specified when `type` is 'Pod'")
-    if kind == "PersistentVolumeClaim" and "storage" not in {**amounts["min"], **amounts["max"]}:
+    if limit_type == "PersistentVolumeClaim" and "storage" not in {**quantities["min"], **quantities["max"]}:
         yield missing(f"{path}.limits", "either minimum or maximum storage value is required, but neither was provided")
-    for name in dict.fromkeys(name for given in amounts.values() for name in given):
-        for small, large, field, text in _ORDER:
-            if name in amounts[small] and name in amounts[large]:
-                low, high = amounts[small][name], amounts[large][name]
+    for name in dict.fromkeys(name for given in quantities.values() for name in given):
+        for small, large, field, message in _ORDER:
+            if name in quantities[small] and name in quantities[large]:
+                low, high = quantities[small][name], quantities[large][name]
                 if parse_quantity(low) > parse_quantity(high):
-                    other = large if small == "default" else small  # for "default", the message shows the other amount
-                    shown = amounts[other if field == "default" else field][name]
-                    yield invalid(f"{path}.{field}[{name}]", shown, text.format(low, high))
-        ratio = amounts["maxLimitRequestRatio"].get(name)
+                    # for "default", the message shows the other quantity
+                    other = large if small == "default" else small
+                    shown = quantities[other if field == "default" else field][name]
+                    yield invalid(f"{path}.{field}[{name}]", shown, message.format(low, high))
+        ratio = quantities["maxLimitRequestRatio"].get(name)
         if ratio is not None and parse_quantity(ratio) < 1:
             yield invalid(f"{path}.maxLimitRequestRatio[{name}]", ratio, f"ratio {ratio} is less than 1")
-        least, most = (parse_quantity(amounts[field].get(name, "0")) for field in ("min", "max"))
-        if ratio is not None and name in amounts["max"] and least and parse_quantity(ratio) > most / least:
-            why = f"ratio {ratio} is greater than max/min = {most / least:.6f}"
+        minimum, maximum = (parse_quantity(quantities[field].get(name, "0")) for field in ("min", "max"))
+        if ratio is not None and name in quantities["max"] and minimum and parse_quantity(ratio) > maximum / minimum:
+            why = f"ratio {ratio} is greater than max/min = {maximum / minimum:.6f}"
             yield invalid(f"{path}.maxLimitRequestRatio[{name}]", ratio, why)
 
 

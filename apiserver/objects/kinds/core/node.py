@@ -1,4 +1,4 @@
-"""Node (v1): a machine that runs pods.
+"""Node (v1): a worker host that runs pods.
 
 Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/printers/internalversion.
 """
@@ -24,7 +24,7 @@ _INFO = (
 
 
 _FEATURE = re.compile("[A-Z][A-Za-z0-9]*(/[A-Za-z0-9]+)*")
-_FEATURE_TEXT = (
+_FEATURE_MESSAGE = (
     "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or "
     "MyFeature/mySubFeature), and contain only alphanumeric characters and slashes"
 )
@@ -44,7 +44,7 @@ def _default(node: Object) -> None:
 
 
 def _align_pod_cidrs(node: Object) -> None:
-    """podCIDR is the legacy name of podCIDRs[0]. If they differ, podCIDR wins."""
+    """Synchronizes the legacy field podCIDR with podCIDRs[0]. If they differ, podCIDR wins."""
     spec = node.get("spec") or {}
     first, networks = spec.get("podCIDR"), spec.get("podCIDRs") or []
     if first and networks[:1] != [first]:
@@ -67,8 +67,8 @@ def _validate(node: Object) -> Causes:
         seen.add((key, effect))
     yield from _validate_status(node, node)
     networks = spec.get("podCIDRs") or []
-    for index, text in enumerate(networks):
-        yield from cidr(text, f"spec.podCIDRs[{index}]")
+    for index, value in enumerate(networks):
+        yield from cidr(value, f"spec.podCIDRs[{index}]")
     versions = [network and network.version for network in map(find_network, networks)]
     if len(networks) > 2 or (len(networks) == 2 and None not in versions and versions[0] == versions[1]):
         yield invalid("spec.podCIDRs", networks, "may specify no more than one CIDR for each IP family")
@@ -89,7 +89,7 @@ def _validate_status(node: Object, old: Object) -> Causes:
         seen.append(address)
     for index, feature in enumerate(status.get("declaredFeatures") or ()):
         if not _FEATURE.fullmatch(feature):
-            why = f'invalid feature name "{feature}": {_FEATURE_TEXT}'
+            why = f'invalid feature name "{feature}": {_FEATURE_MESSAGE}'
             yield invalid(f"status.declaredFeatures[{index}]", feature, why)
 
 
@@ -129,12 +129,14 @@ def _roles(labels: Object) -> str:
     return ",".join(sorted(roles)) or NONE
 
 
-def _address(kind: str) -> Callable[[list[Object]], str]:
-    return lambda addresses: next((str(each.get("address")) for each in addresses if each.get("type") == kind), NONE)
+def _address(address_type: str) -> Callable[[list[Object]], str]:
+    return lambda addresses: next(
+        (str(each.get("address")) for each in addresses if each.get("type") == address_type), NONE
+    )
 
 
-def _or_unknown(text: str) -> str:
-    return text or UNKNOWN
+def _or_unknown(value: str) -> str:
+    return value or UNKNOWN
 
 
 RESOURCE = declare(
@@ -154,7 +156,7 @@ RESOURCE = declare(
     ),
     field_labels={"spec.unschedulable": field_reader("spec", "unschedulable", default="false")},
     defaults=_default,
-    prepare_create=_align_pod_cidrs,  # and the status is kept, because nodes register with it
+    prepare_create=_align_pod_cidrs,  # keeps the status, because nodes register with it
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,

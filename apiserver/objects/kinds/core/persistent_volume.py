@@ -9,9 +9,9 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.core.persistent_volume_claim import (
     VOLUME_MODES,
     access_modes,
-    access_modes_text,
-    class_text,
-    phase_text,
+    format_access_modes,
+    format_phase,
+    storage_class_of,
     warn_of_old_class,
 )
 from apiserver.objects.kinds.declare import declare
@@ -38,7 +38,7 @@ def _default(volume: Object) -> None:
 
 
 def _stamp(volume: Object, old: Object | None, now: str) -> None:
-    """Sets the time of the last change of the phase, unless the client has set it."""
+    """Sets lastPhaseTransitionTime when the phase changes, unless the client has set it."""
     status, before = volume.setdefault("status", {}), (old or {}).get("status") or {}
     field = "lastPhaseTransitionTime"
     is_changed = old is None or status.get("phase") != before.get("phase")
@@ -58,8 +58,8 @@ def _validate(volume: Object) -> Causes:
         yield missing("spec.capacity")
     if "storage" not in capacity or len(capacity) > 1:
         yield not_supported("spec.capacity", capacity or None, ("storage",))
-    for name, amount in capacity.items():
-        yield from positive_quantity(amount, f"spec.capacity[{name}]")
+    for name, size in capacity.items():
+        yield from positive_quantity(size, f"spec.capacity[{name}]")
     policy, affinity = spec.get("persistentVolumeReclaimPolicy"), spec.get("nodeAffinity") or {}
     yield from choice(policy, "spec.persistentVolumeReclaimPolicy", _RECLAIM_POLICIES, optional=True)
     if affinity.get("required") is not None:
@@ -88,8 +88,8 @@ def _validate(volume: Object) -> Causes:
 
 def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
     """Validates an inline volume spec, which has no PersistentVolume. Its source must be CSI."""
-    no_place = "may not be specified in the context of inline volumes"
-    causes = [forbidden(f"{path}.{field}", no_place) for field in ("claimRef", "capacity") if spec.get(field)]
+    not_inline = "may not be specified in the context of inline volumes"
+    causes = [forbidden(f"{path}.{field}", not_inline) for field in ("claimRef", "capacity") if spec.get(field)]
     if spec.get("csi") is None:
         causes.append(missing(f"{path}.csi", "has to be specified in the context of inline volumes"))
     modes = spec.get("accessModes") or []
@@ -98,10 +98,10 @@ def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
         why = "may only be Retain in the context of inline volumes"
         causes.append(forbidden(f"{path}.persistentVolumeReclaimPolicy", why))
     if spec.get("nodeAffinity") is not None:
-        causes.append(forbidden(f"{path}.nodeAffinity", no_place))
+        causes.append(forbidden(f"{path}.nodeAffinity", not_inline))
     causes += validate_volume_source(spec, path, PERSISTENT_SOURCES)
     if spec.get("storageClassName"):
-        causes.append(forbidden(f"{path}.storageClassName", no_place))
+        causes.append(forbidden(f"{path}.storageClassName", not_inline))
     if spec.get("volumeMode") not in (None, "Filesystem"):
         why = "may not specify volumeMode other than Filesystem in the context of inline volumes"
         causes.append(forbidden(f"{path}.volumeMode", why))
@@ -120,7 +120,7 @@ def _validate_update(volume: Object, old: Object) -> Causes:
 
 
 def _source(spec: Object) -> Object:
-    """The immutable part of the spec: the volume source without the secrets for expansion, which may be set later."""
+    """Returns the immutable volume source, without the expansion secrets, which may be set later."""
     secrets = ("controllerExpandSecretRef", "nodeExpandSecretRef")
     return {
         kind: {key: value for key, value in spec[kind].items() if key not in secrets}
@@ -132,8 +132,8 @@ def _source(spec: Object) -> Object:
 def _warn(volume: Object, old: Object | None) -> list[str]:
     found, spec = warn_of_old_class(volume), volume.get("spec") or {}
     if spec.get("persistentVolumeReclaimPolicy") == "Recycle":
-        text = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."
-        found.append(f"spec.persistentVolumeReclaimPolicy: {text}")
+        message = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."
+        found.append(f"spec.persistentVolumeReclaimPolicy: {message}")
     needed = (spec.get("nodeAffinity") or {}).get("required") or {}
     for index, term in enumerate(needed.get("nodeSelectorTerms") or ()):
         found += warn_of_node_term(term, f"spec.nodeAffinity.required.nodeSelectorTerms[{index}]")
@@ -145,11 +145,11 @@ RESOURCE = declare(
     table=table_of(
         NAME,
         column("Capacity", "spec.capacity.storage", "0"),
-        column("Access Modes", "spec.accessModes", show=access_modes_text),
+        column("Access Modes", "spec.accessModes", show=format_access_modes),
         column("Reclaim Policy", "spec.persistentVolumeReclaimPolicy"),
-        column("Status", phase_text),
+        column("Status", format_phase),
         column("Claim", "spec.claimRef", None, show=slashed("namespace", "name")),
-        column("StorageClass", class_text, description="StorageClass of the pv"),
+        column("StorageClass", storage_class_of, description="StorageClass of the pv"),
         column("VolumeAttributesClass", "spec.volumeAttributesClassName", UNSET),
         column("Reason", "status.reason"),
         AGE,

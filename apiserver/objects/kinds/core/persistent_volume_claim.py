@@ -78,11 +78,11 @@ def _align_sources(spec: Object) -> None:
     source = spec.get("dataSource")
     if source is not None and (source.get("apiGroup") or "", source.get("kind")) not in known:
         del spec["dataSource"]
-    source, general = spec.get("dataSource"), spec.get("dataSourceRef")
-    if source is not None and general is None:
+    source, source_ref = spec.get("dataSource"), spec.get("dataSourceRef")
+    if source is not None and source_ref is None:
         spec["dataSourceRef"] = dict(source)
-    elif general is not None and source is None:
-        spec["dataSource"] = dict(general)
+    elif source_ref is not None and source is None:
+        spec["dataSource"] = dict(source_ref)
 
 
 # Validation -----------------------------------------------------------------------------------------------------------
@@ -113,11 +113,11 @@ def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
         if spec.get(field) is not None:
             causes += _data_source(spec[field], f"{path}.{field}")
     if spec.get("dataSource") and spec.get("dataSourceRef"):
-        source, general = spec["dataSource"], spec["dataSourceRef"]
-        is_same = all(source.get(key) == general.get(key) for key in ("apiGroup", "kind", "name"))
+        source, source_ref = spec["dataSource"], spec["dataSourceRef"]
+        is_same = all(source.get(key) == source_ref.get(key) for key in ("apiGroup", "kind", "name"))
         if not is_same:
-            text = f'Invalid value: "{path}": must match dataSourceRef'
-            causes.append(Cause("FieldValueInvalid", text, f"{path}.dataSource"))
+            message = f'Invalid value: "{path}": must match dataSourceRef'
+            causes.append(Cause("FieldValueInvalid", message, f"{path}.dataSource"))
     return causes
 
 
@@ -136,13 +136,13 @@ def _storage(spec: Object) -> str | None:
     return found
 
 
-_FIXED_TEXT = (
+_IMMUTABLE_MESSAGE = (
     "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims"
 )
 
 
 def _validate_update(claim: Object, old: Object) -> Causes:
-    """A PVC cannot be rebound. A bound PVC can only be expanded and change its VolumeAttributesClass."""
+    """Validates an update. A PVC cannot be rebound; a bound PVC can only grow and change its VolumeAttributesClass."""
     spec: Object = deep_copy(claim.get("spec") or {})
     before: Object = deep_copy(old.get("spec") or {})
     if not before.get("volumeName"):
@@ -159,7 +159,7 @@ def _validate_update(claim: Object, old: Object) -> Causes:
             for key in sorted({*spec, *before})
             if spec.get(key) != before.get(key)
         ]
-        yield forbidden("spec", "\n".join([_FIXED_TEXT, *changes, ""]))
+        yield forbidden("spec", "\n".join([_IMMUTABLE_MESSAGE, *changes, ""]))
     if size is not None and was is not None and parse_quantity(size) < parse_quantity(was):
         granted = find_field(old, "status.capacity.storage")
         if granted is None or parse_quantity(size) <= parse_quantity(granted):
@@ -190,14 +190,16 @@ def _validate_status(claim: Object, old: Object) -> Causes:
 
 # Warnings -------------------------------------------------------------------------------------------------------------
 
-_OLD_CLASS = "volume.beta.kubernetes.io/storage-class"
+_BETA_CLASS_ANNOTATION = "volume.beta.kubernetes.io/storage-class"
 
 
 def warn_of_old_class(obj: Object) -> list[str]:
-    """Warnings for PVCs and PVs that name their StorageClass in the deprecated annotation."""
-    if _OLD_CLASS not in (obj["metadata"].get("annotations") or {}):
+    """Returns warnings for PVCs and PVs that name their StorageClass in the deprecated annotation."""
+    if _BETA_CLASS_ANNOTATION not in (obj["metadata"].get("annotations") or {}):
         return []
-    return [f'metadata.annotations[{_OLD_CLASS}]: deprecated since v1.8; use "storageClassName" attribute instead']
+    return [
+        f'metadata.annotations[{_BETA_CLASS_ANNOTATION}]: deprecated since v1.8; use "storageClassName" attribute instead'
+    ]
 
 
 def warn_of_claim_spec(spec: Object, path: str) -> list[str]:
@@ -212,28 +214,30 @@ def warn_of_claim_spec(spec: Object, path: str) -> list[str]:
 
 
 def _capacity(claim: Object) -> str:
-    """Capacity and access modes are shown only if the PVC has a volume."""
+    """Formats the Capacity column. Like the access modes, it is empty unless the PVC has a volume."""
     return str(find_field(claim, "status.capacity.storage", "0")) if nested(claim, "spec").get("volumeName") else ""
 
 
 def _modes(claim: Object) -> str:
     return (
-        access_modes_text(nested(claim, "status").get("accessModes")) if nested(claim, "spec").get("volumeName") else ""
+        format_access_modes(nested(claim, "status").get("accessModes"))
+        if nested(claim, "spec").get("volumeName")
+        else ""
     )
 
 
-def access_modes_text(modes: list[str] | None) -> str:
+def format_access_modes(modes: list[str] | None) -> str:
     return ",".join(short for mode, short in _ACCESS_MODES.items() if mode in (modes or ()))
 
 
-def class_text(obj: Object) -> str:
-    """The StorageClass of a PVC or PV."""
+def storage_class_of(obj: Object) -> str:
+    """Returns the StorageClass of a PVC or PV."""
     annotations = obj["metadata"].get("annotations") or {}
-    return str(annotations.get(_OLD_CLASS) or nested(obj, "spec").get("storageClassName") or "")
+    return str(annotations.get(_BETA_CLASS_ANNOTATION) or nested(obj, "spec").get("storageClassName") or "")
 
 
-def phase_text(obj: Object) -> str:
-    """The Status cell of a PVC or PV."""
+def format_phase(obj: Object) -> str:
+    """Returns the Status cell of a PVC or PV."""
     if obj["metadata"].get("deletionTimestamp"):
         return "Terminating"
     return str(nested(obj, "status").get("phase", ""))
@@ -243,11 +247,11 @@ RESOURCE = declare(
     "v1 persistentvolumeclaims",
     table=table_of(
         NAME,
-        column("Status", phase_text),
+        column("Status", format_phase),
         column("Volume", "spec.volumeName"),
         column("Capacity", _capacity),
         column("Access Modes", _modes),
-        column("StorageClass", class_text, description="StorageClass of the pvc"),
+        column("StorageClass", storage_class_of, description="StorageClass of the pvc"),
         column("VolumeAttributesClass", "spec.volumeAttributesClassName", UNSET),
         AGE,
         wide("VolumeMode", "spec.volumeMode", UNSET),

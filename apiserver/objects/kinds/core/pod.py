@@ -1,7 +1,7 @@
 """Pod (v1): containers that run together on one node.
 
-pod_update.py defines which fields can change after the creation. The scheduler assigns the node through pods/binding. The server
-sets the first phase and the QoS class, the node everything else in the status.
+pod_update.py defines which fields are mutable. The scheduler assigns the node through pods/binding. The API server sets
+the initial phase and the QoS class, and the kubelet sets the rest of the status.
 
 Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/core/pod.
 """
@@ -76,7 +76,7 @@ def _expand_match_label_keys(spec: Object, labels: Object) -> None:
 
 
 def _add_expressions(term: Object, field: str, operator: str, labels: Object) -> None:
-    """A term without a selector matches no pods and is not changed."""
+    """Adds a match expression for each key in `field`. A term without a selector matches no pods and is not changed."""
     keys, selector = [key for key in term.get(field) or () if key in labels], term.get("labelSelector")
     if keys and selector is not None:
         added = [{"key": key, "operator": operator, "values": [labels[key]]} for key in keys]
@@ -84,21 +84,24 @@ def _add_expressions(term: Object, field: str, operator: str, labels: Object) ->
 
 
 def _prepare_update(pod: Object, old: Object) -> None:
-    """Preserves spec.resources for clients that do not know the field."""
+    """Preserves spec.resources for old clients that omit the field."""
     keep_status(pod, old)
     if pod["spec"].get("resources") is None:
         restore(pod["spec"], old["spec"], "resources")
 
 
 def _prepare_status_update(pod: Object, old: Object) -> None:
-    """A write to /status can also change labels and annotations, but not owner references."""
+    """Prepares a status update.
+
+    A write to /status can also change labels and annotations, but not owner references.
+    """
     replace_status(pod, old)
     pod["status"] = complete_status(pod.get("status") or {}, old.get("status") or {})
     restore(pod["metadata"], old["metadata"], "ownerReferences", "deletionTimestamp")
 
 
 def _grace_s(pod: Object, requested_s: int | None) -> int:
-    """The deletion grace period in seconds; 0 for a pod that is unscheduled or has terminated."""
+    """Returns the deletion grace period in seconds; 0 for a pod that is unscheduled or has terminated."""
     spec, status = pod.get("spec") or {}, pod.get("status") or {}
     if not spec.get("nodeName") or status.get("phase") in ("Succeeded", "Failed"):
         return 0
@@ -132,11 +135,11 @@ def _validate(pod: Object) -> list[Cause]:
 def _tokens_without_account(spec: Object) -> list[Cause]:
     return [
         forbidden(
-            f"spec.volumes[{index}].projected.sources[{place}].serviceAccountToken",
+            f"spec.volumes[{index}].projected.sources[{position}].serviceAccountToken",
             "must not be specified when serviceAccountName is not set",
         )
         for index, volume in enumerate(spec.get("volumes") or ())
-        for place, source in enumerate((volume.get("projected") or {}).get("sources") or ())
+        for position, source in enumerate((volume.get("projected") or {}).get("sources") or ())
         if source.get("serviceAccountToken") is not None
     ]
 

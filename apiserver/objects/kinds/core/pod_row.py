@@ -24,13 +24,13 @@ _COLUMNS = (
     AGE.column,
     Column("IP", priority=1, description="podIP address allocated to the pod."),
     Column("Node", priority=1, description="NodeName indicates in which node this pod is scheduled."),
-    Column("Nominated Node", priority=1, description="The node that preemption made room on for this pod."),
+    Column("Nominated Node", priority=1, description="The node on which preemption freed capacity for this pod."),
     Column("Readiness Gates", priority=1, description="How many of the readiness gates are true."),
 )
 
 
 class _Summary(NamedTuple):
-    """The state of several containers. last_restart: an RFC 3339 time, "" if none restarted."""
+    """The aggregate state of several containers. `last_restart` is an RFC 3339 time, or "" if none restarted."""
 
     reason: str
     ready: int
@@ -39,8 +39,11 @@ class _Summary(NamedTuple):
 
 
 class PodSummary(NamedTuple):
-    """The values of a pod's cells. ready: such as "1/2". last_restart: an RFC 3339 time, "" if no container has
-    restarted.
+    """The values of a pod's table cells.
+
+    Attributes:
+        ready: The ready and total containers, such as "1/2".
+        last_restart: An RFC 3339 time, or "" if no container has restarted.
     """
 
     status: str
@@ -77,7 +80,7 @@ def summarize_pod(pod: Object) -> PodSummary:
 
 
 def pod_status(pod: Object) -> str:
-    """The Status cell, such as "Running", "CrashLoopBackOff" or "Terminating"."""
+    """Returns the Status cell, such as "Running", "CrashLoopBackOff" or "Terminating"."""
     return summarize_pod(pod).status
 
 
@@ -116,7 +119,11 @@ def _summarize(pod: Object, sidecars: set[Any]) -> _Summary:
 
 
 def _init_state(pod: Object, sidecars: set[Any]) -> tuple[int, str, list[Object]]:
-    """(number of ready sidecars, "Init:…" reason of the init container that the pod waits for or "", statuses up to this one)"""
+    """Summarizes the init containers.
+
+    Returns the number of ready sidecars, the "Init:…" reason of the container that the pod waits for (or ""), and the
+    statuses up to that container.
+    """
     ready = 0
     statuses = nested(pod, "status").get("initContainerStatuses") or []
     for index, container in enumerate(statuses):
@@ -133,12 +140,12 @@ def _init_state(pod: Object, sidecars: set[Any]) -> tuple[int, str, list[Object]
 
 
 def _restarts(containers: list[Object]) -> tuple[int, str]:
-    """(number of restarts, time of the last one; "" if there was none)"""
+    """Returns the number of restarts and the time of the last one, which is "" if there was none."""
     restarts = sum([each.get("restartCount", 0) for each in containers])
     if not restarts:
         return 0, ""
-    ends = [((each.get("lastState") or {}).get("terminated") or {}).get("finishedAt") for each in containers]
-    return restarts, max(filter(None, ends), key=parse_time, default="")
+    finish_times = [((each.get("lastState") or {}).get("terminated") or {}).get("finishedAt") for each in containers]
+    return restarts, max(filter(None, finish_times), key=parse_time, default="")
 
 
 def _init_reason(state: Object, index: int, total: int) -> str:

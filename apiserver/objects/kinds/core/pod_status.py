@@ -35,7 +35,7 @@ _NO_RESOURCE = (
 )
 
 
-_LISTS: dict[str, Object] = {
+_ALWAYS_PRESENT: dict[str, Object] = {
     "conditions": {"lastProbeTime": None, "lastTransitionTime": None},
     "initContainerStatuses": {"state": {}, "lastState": {}},
     "containerStatuses": {"state": {}, "lastState": {}},
@@ -45,12 +45,12 @@ _LISTS: dict[str, Object] = {
 
 
 def complete_status(status: Object, old: Object) -> Object:
-    """Returns a status with these fields, and with those of the old status that a write cannot clear.
+    """Returns a status with the always-present fields, and with the old status' fields that a write cannot clear.
 
-    `status` itself stays as it is, because the stored pod or a client may share it.
+    `status` is not mutated, because the stored pod or a client may share it.
     """
     status = dict(status)
-    for field, always in _LISTS.items():
+    for field, always in _ALWAYS_PRESENT.items():
         if status.get(field):
             entries, status[field] = status[field], []
             for entry in entries:  # no comprehension, which costs a call on this hot path
@@ -85,7 +85,7 @@ def _align_addresses(status: Object) -> None:
 
 def validate_status(pod: Object, old: Object) -> list[Cause]:
     status, before = pod.get("status") or {}, old.get("status") or {}
-    causes = [*_conditions(status.get("conditions") or [])]
+    causes = [*_validate_conditions(status.get("conditions") or [])]
     nominated = status.get("nominatedNodeName")
     if nominated and nominated != before.get("nominatedNodeName"):
         causes += dns_subdomain(nominated, "status.nominatedNodeName")
@@ -98,22 +98,26 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
         causes.append(immutable("status.qosClass", status.get("qosClass", "")))
     for field in _CONTAINERS:
         if status.get(field):
-            causes += _restarts(status[field], before.get(field) or [], pod["spec"], field)
-            causes += _users(status[field], f"status.{field}")
+            causes += _validate_restarts(status[field], before.get(field) or [], pod["spec"], field)
+            causes += _validate_users(status[field], f"status.{field}")
     hosts = status.get("hostIPs")
     if hosts and hosts[0].get("ip") != status.get("hostIP"):
         causes.append(invalid("status.hostIPs[0].ip", hosts[0].get("ip", ""), "must be equal to `hostIP`"))
     for field in ("podIPs", "hostIPs"):
         if status.get(field) and status[field] != before.get(field):
-            causes += _addresses([entry.get("ip", "") for entry in status[field]], f"status.{field}")
+            causes += _validate_ips([entry.get("ip", "") for entry in status[field]], f"status.{field}")
     if status.get("resourceClaimStatuses"):
-        causes += _claims(status["resourceClaimStatuses"], pod["spec"], "status.resourceClaimStatuses")
+        causes += _validate_resource_claims(
+            status["resourceClaimStatuses"], pod["spec"], "status.resourceClaimStatuses"
+        )
     if status.get("extendedResourceClaimStatus") is not None:
-        causes += _extended(status["extendedResourceClaimStatus"], pod["spec"], "status.extendedResourceClaimStatus")
+        causes += _validate_extended_resource_claim(
+            status["extendedResourceClaimStatus"], pod["spec"], "status.extendedResourceClaimStatus"
+        )
     return causes
 
 
-def _conditions(conditions: list[Object]) -> Causes:
+def _validate_conditions(conditions: list[Object]) -> Causes:
     for index, condition in enumerate(conditions):
         if condition.get("observedGeneration", 0) < 0:
             yield invalid(f"status.conditions[{index}].observedGeneration", condition["observedGeneration"], _NEGATIVE)
@@ -121,8 +125,8 @@ def _conditions(conditions: list[Object]) -> Causes:
             yield from label_name(condition.get("type", ""), f"status.conditions[{index}].Type")
 
 
-def _restarts(statuses: list[Object], old: list[Object], spec: Object, field: str) -> Causes:
-    """A terminated container stays terminated, unless the spec lets it restart."""
+def _validate_restarts(statuses: list[Object], old: list[Object], spec: Object, field: str) -> Causes:
+    """Rejects a terminated container's transition to another state, unless the spec lets it restart."""
     for index, before in enumerate(old):
         terminated, name = (before.get("state") or {}).get("terminated"), before.get("name")
         if terminated is None:
@@ -139,19 +143,19 @@ def _may_restart(spec: Object, field: str, name: str | None, exit_code: int) -> 
     return can_restart_all(spec) or should_restart(container, exit_code, spec.get("restartPolicy", "Always"))
 
 
-def _users(statuses: list[Object], path: str) -> Causes:
+def _validate_users(statuses: list[Object], path: str) -> Causes:
     for index, status in enumerate(statuses):
         user = (status.get("user") or {}).get("linux")
         if user:
             groups = enumerate(user.get("supplementalGroups") or ())
             ids = {"uid": user.get("uid", 0), "gid": user.get("gid", 0)}
-            ids |= {f"supplementalGroups[{place}]": group for place, group in groups}
+            ids |= {f"supplementalGroups[{location}]": group for location, group in groups}
             for field, value in ids.items():
                 if not 0 <= value <= MAX_INT32:
                     yield invalid(f"{path}[{index}].user.linux.{field}", value, ID_RANGE)
 
 
-def _addresses(addresses: list[str], path: str) -> list[Cause]:
+def _validate_ips(addresses: list[str], path: str) -> list[Cause]:
     causes = each(addresses, path, ip)
     if not causes and len({":" in address for address in addresses}) < len(addresses):
         why = "may specify no more than one IP for each IP family"
@@ -159,13 +163,13 @@ def _addresses(addresses: list[str], path: str) -> list[Cause]:
     return causes
 
 
-def _claims(statuses: list[Object], spec: Object, path: str) -> list[Cause]:
+def _validate_resource_claims(statuses: list[Object], spec: Object, path: str) -> list[Cause]:
     """Validates the statuses of the ResourceClaims that were generated from templates."""
     known = [claim["name"] for claim in spec.get("resourceClaims") or ()]
     seen: set[str] = set()
 
-    def check(status: Object, place: str) -> list[Cause]:
-        where, name = f"{place}.name", status.get("name", "")
+    def check(status: Object, location: str) -> list[Cause]:
+        where, name = f"{location}.name", status.get("name", "")
         causes = [] if name in known else [invalid(where, name, _NO_CLAIM)]
         causes += unique(name, where, seen)
         claim = status.get("resourceClaimName")
@@ -174,20 +178,20 @@ def _claims(statuses: list[Object], spec: Object, path: str) -> list[Cause]:
     return each(statuses, path, check)
 
 
-def _extended(status: Object, spec: Object, path: str) -> list[Cause]:
+def _validate_extended_resource_claim(status: Object, spec: Object, path: str) -> list[Cause]:
     """Validates the status of the ResourceClaim for extended resources, which maps its requests to container resources."""
     containers = {each["name"]: each for field in ("initContainers", "containers") for each in spec.get(field) or ()}
     mappings, where = status.get("requestMappings") or [], f"{path}.requestMappings"
     causes = [] if mappings else [missing(where, "at least one request mapping is required")]
     seen: list[Object] = []
     for index, mapping in enumerate(mappings):
-        place, container = f"{where}[{index}]", containers.get(mapping.get("containerName", ""))
+        location, container = f"{where}[{index}]", containers.get(mapping.get("containerName", ""))
         if container is None:
-            causes.append(invalid(f"{place}.containerName", mapping.get("containerName", ""), _NO_CONTAINER))
+            causes.append(invalid(f"{location}.containerName", mapping.get("containerName", ""), _NO_CONTAINER))
         elif mapping.get("resourceName") not in ((container.get("resources") or {}).get("requests") or ()):
-            causes.append(invalid(f"{place}.resourceName", mapping.get("resourceName", ""), _NO_RESOURCE))
+            causes.append(invalid(f"{location}.resourceName", mapping.get("resourceName", ""), _NO_RESOURCE))
         causes += dns_label(mapping.get("requestName", ""), f"{path}.requestName")
         if mapping in seen:
-            causes += [duplicate(f"{place}.{field}", value) for field, value in mapping.items()]
+            causes += [duplicate(f"{location}.{field}", value) for field, value in mapping.items()]
         seen.append(mapping)
     return causes + needs(status.get("resourceClaimName", ""), f"{path}.resourceClaimName", check_dns1123_subdomain)

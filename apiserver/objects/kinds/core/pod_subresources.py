@@ -17,7 +17,7 @@ from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, parse_quantity
 from apiserver.objects.placement import MIRROR, POD_RESOURCES, qos_class
 
-_OF_THE_REQUEST = (
+_REQUEST_METADATA = (
     "name",
     "namespace",
     "uid",
@@ -28,12 +28,12 @@ _OF_THE_REQUEST = (
 )
 
 
-def _only(take: Callable[[Object, Object], None]) -> Callable[[Object, Object], None]:
-    """A prepare hook that restores the old pod, except for what `take(old spec, new spec)` copies from the new one."""
+def _prepare_with(take: Callable[[Object, Object], None]) -> Callable[[Object, Object], None]:
+    """Returns a prepare hook that restores the old pod, except for what `take(old spec, new spec)` copies."""
 
     def prepare(pod: Object, old: Object) -> None:
         kept = deep_copy(old)
-        restore(kept["metadata"], pod["metadata"], *_OF_THE_REQUEST)
+        restore(kept["metadata"], pod["metadata"], *_REQUEST_METADATA)
         take(kept["spec"], pod.get("spec") or {})
         pod.clear()
         pod.update(kept)
@@ -65,35 +65,35 @@ def _validate_ephemeral_containers(pod: Object, old: Object) -> list[Cause]:
 
 # Resizing -------------------------------------------------------------------------------------------------------------
 
-_LISTS = ("containers", "initContainers")
+_CONTAINER_LISTS = ("containers", "initContainers")
 _RESIZED = ("resources", "resizePolicy")
-_AMOUNTS = ("requests", "limits")
-_REST = "only cpu and memory resources"
+_QUANTITY_FIELDS = ("requests", "limits")
+_ONLY_CPU_AND_MEMORY = "only cpu and memory resources"
 
 
 def _take_resources(spec: Object, new: Object) -> None:
-    if new.get("resources") is not None:  # preserved for clients that do not know the field
+    if new.get("resources") is not None:  # otherwise preserved, for old clients that omit the field
         spec["resources"] = new["resources"]
     default_pod_resources(spec)
-    for field in _LISTS:
+    for field in _CONTAINER_LISTS:
         for container, wanted in zip(spec.get(field) or (), new.get(field) or (), strict=True):
             restore(container, wanted, *_RESIZED)
 
 
 def _prepare_resize(pod: Object, old: Object) -> None:
-    """Does nothing if containers were added, removed or moved: validation will reject that."""
+    """Prepares a resize. Does nothing if containers were added, removed or moved, which validation rejects."""
     if not any(_misplaced(pod["spec"], old["spec"])):
-        _only(_take_resources)(pod, old)
+        _prepare_with(_take_resources)(pod, old)
 
 
 def _misplaced(spec: Object, before: Object) -> Iterator[Cause]:
-    """Causes for containers that were added, removed, renamed or moved."""
-    for field in _LISTS:
-        new, known = spec.get(field) or [], before.get(field) or []
-        if len(new) != len(known):
+    """Yields an error for containers that were added, removed, renamed or moved."""
+    for field in _CONTAINER_LISTS:
+        new, previous = spec.get(field) or [], before.get(field) or []
+        if len(new) != len(previous):
             yield forbidden(f"spec.{field}", f"{field} may not be added or removed on resize")
             continue
-        for index, (container, old) in enumerate(zip(new, known, strict=True)):
+        for index, (container, old) in enumerate(zip(new, previous, strict=True)):
             if container.get("name") != old.get("name"):
                 yield forbidden(f"spec.{field}[{index}].name", f"{field} may not be renamed or reordered on resize")
 
@@ -116,45 +116,49 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
     if spec.get("resources") or before.get("resources"):
         causes += _resized_pod(spec.get("resources"), before.get("resources"))
     misplaced = list(_misplaced(spec, before))
-    return causes + (misplaced or [cause for field in _LISTS for cause in _resized_containers(spec, before, field)])
+    return causes + (
+        misplaced or [cause for field in _CONTAINER_LISTS for cause in _resized_containers(spec, before, field)]
+    )
 
 
 def _resized_pod(new: Object | None, old: Object | None) -> Iterator[Cause]:
     """Validates a change of pod-level resources."""
     new, old = new or {}, old or {}
     yield from _removed(new, old, "spec.resources", "pod-level resource")
-    if _rest(new) != _rest(old):
-        yield forbidden("spec", f"{_REST} are mutable at pod-level")
+    if _non_resizable(new) != _non_resizable(old):
+        yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable at pod-level")
 
 
 def _resized_containers(spec: Object, before: Object, field: str) -> Iterator[Cause]:
     for index, (container, old) in enumerate(zip(spec.get(field) or (), before.get(field) or (), strict=True)):
         path = f"spec.{field}[{index}]"
-        resources, known = container.get("resources") or {}, old.get("resources") or {}
-        yield from _removed(resources, known, f"{path}.resources", "resource")
+        resources, previous = container.get("resources") or {}, old.get("resources") or {}
+        yield from _removed(resources, previous, f"{path}.resources", "resource")
         has_other_policy = (container.get("resizePolicy") or []) != (old.get("resizePolicy") or [])
         # Kubernetes rejects the resize of any pod that has a container with ResourceClaims.
-        if _rest(resources) != _rest(known) or known.get("claims") or has_other_policy:
+        if _non_resizable(resources) != _non_resizable(previous) or previous.get("claims") or has_other_policy:
             if field == "containers":
-                yield forbidden("spec", f"{_REST} are mutable")
+                yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable")
             else:
-                yield forbidden(path, f"{_REST} for init or sidecar containers are mutable")
+                yield forbidden(path, f"{_ONLY_CPU_AND_MEMORY} for init or sidecar containers are mutable")
 
 
 def _removed(new: Object, old: Object, path: str, what: str) -> Iterator[Cause]:
-    for field in _AMOUNTS:
+    for field in _QUANTITY_FIELDS:
         if any(name not in (new.get(field) or {}) for name in old.get(field) or ()):
             yield forbidden(f"{path}.{field}", f"{what} {field} cannot be removed")
 
 
-def _rest(resources: Object | None) -> Object:
-    """The resource fields that a resize cannot change."""
+def _non_resizable(resources: Object | None) -> Object:
+    """Returns the resource fields that a resize cannot change."""
     given = resources or {}
     rest: Object = {
         field: {
-            name: parse_quantity(text) for name, text in (given.get(field) or {}).items() if name not in POD_RESOURCES
+            name: parse_quantity(quantity)
+            for name, quantity in (given.get(field) or {}).items()
+            if name not in POD_RESOURCES
         }
-        for field in _AMOUNTS
+        for field in _QUANTITY_FIELDS
     }
     return {**rest, "claims": given.get("claims") or []}
 
@@ -163,9 +167,11 @@ _RESIZED_FIELDS: Object = {"*": {f"f:{field}": {} for field in _RESIZED}}
 
 SUBRESOURCE_STRATEGIES = {
     "ephemeralcontainers": SubresourceStrategy(
-        _only(_take_ephemeral_containers), _validate_ephemeral_containers, {"f:spec": {"f:ephemeralContainers": {}}}
+        _prepare_with(_take_ephemeral_containers),
+        _validate_ephemeral_containers,
+        {"f:spec": {"f:ephemeralContainers": {}}},
     ),
     "resize": SubresourceStrategy(
-        _prepare_resize, _validate_resize, {"f:spec": {f"f:{field}": _RESIZED_FIELDS for field in _LISTS}}
+        _prepare_resize, _validate_resize, {"f:spec": {f"f:{field}": _RESIZED_FIELDS for field in _CONTAINER_LISTS}}
     ),
 }

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_pod_template
-from apiserver.objects.kinds.tables import NAME, column, container_columns, labels_text, table_of
+from apiserver.objects.kinds.tables import NAME, column, container_columns, format_labels, table_of
 from apiserver.objects.kinds.workloads import warn_of_template
 
 RESOURCE = declare(
@@ -16,7 +16,7 @@ RESOURCE = declare(
         NAME,
         *container_columns("template", priority=0),
         column(
-            "Pod Labels", "template.metadata.labels", show=labels_text, description="The labels for the pod template."
+            "Pod Labels", "template.metadata.labels", show=format_labels, description="The labels for the pod template."
         ),
     ),
     tracks_generation=True,

@@ -15,25 +15,25 @@ from apiserver.objects.kinds.pod_template.annotations import validate_annotation
 from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, missing, shown
 
-_CHANGEABLE = (
+_MUTABLE_FIELDS = (
     "`spec.containers[*].image`,`spec.initContainers[*].image`,"
     "`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),"
     "`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)"
 )
-_LISTS = ("containers", "initContainers")
+_CONTAINER_LISTS = ("containers", "initContainers")
 
 
 def validate_update(pod: Object, old: Object) -> list[Cause]:
     spec, before = pod.get("spec") or {}, old.get("spec") or {}
-    annotations, known = pod["metadata"].get("annotations") or {}, old["metadata"].get("annotations") or {}
+    annotations, previous = pod["metadata"].get("annotations") or {}, old["metadata"].get("annotations") or {}
     causes: list[Cause] = []
-    if annotations != known:
-        causes += validate_annotation_changes(annotations, known, "metadata.annotations")
+    if annotations != previous:
+        causes += validate_annotation_changes(annotations, previous, "metadata.annotations")
         if spec == before:  # otherwise the whole pod is validated
             causes += validate_pod_annotations(annotations, spec, "metadata.annotations")
     if spec == before:
         return causes
-    for field in _LISTS:
+    for field in _CONTAINER_LISTS:
         containers = spec.get(field) or []
         if len(containers) != len(before.get(field) or []):
             return [*causes, forbidden(f"spec.{field}", "pod updates may not add or remove containers")]
@@ -42,7 +42,7 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
             for index, container in enumerate(containers)
             if not container.get("image", "").strip()
         ]
-    problems = _deadline(spec.get("activeDeadlineSeconds"), before.get("activeDeadlineSeconds"))
+    problems = _validate_deadline(spec.get("activeDeadlineSeconds"), before.get("activeDeadlineSeconds"))
     if problems:
         return causes + problems
     tolerations = {_without_seconds(each) for each in spec.get("tolerations") or ()}
@@ -58,13 +58,13 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
     if gates:
         causes += _narrowed(rest, before)
     if rest != before:
-        why = f"pod updates may not change fields other than {_CHANGEABLE}\n{_difference(rest, before)}"
+        why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}\n{_diff(rest, before)}"
         causes.append(forbidden("spec", why))
     return causes
 
 
-def _deadline(new: int | None, old: int | None) -> list[Cause]:
-    """A deadline can be set and shortened."""
+def _validate_deadline(new: int | None, old: int | None) -> list[Cause]:
+    """Validates a change of activeDeadlineSeconds, which can only be set or shortened."""
     path = "spec.activeDeadlineSeconds"
     if new is None:
         return [] if old is None else [invalid(path, None, "must not update from a positive integer to nil value")]
@@ -78,9 +78,9 @@ def _without_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
 
 
 def _without_mutable_fields(new: Object, old: Object) -> Object:
-    """The new spec with the old values of all mutable fields. It equals the old spec if nothing else changed."""
+    """Returns the new spec with the old values of all mutable fields. It equals the old spec if nothing else changed."""
     rest: Object = deep_copy(new)
-    for name in _LISTS:
+    for name in _CONTAINER_LISTS:
         for container, before in zip(rest.get(name) or (), old.get(name) or (), strict=True):
             if "image" in before:
                 container["image"] = before["image"]
@@ -99,10 +99,10 @@ def _narrowed(rest: Object, old: Object) -> list[Cause]:
             why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)"
             causes.append(invalid("spec.nodeSelector", selector, why))
         restore(rest, old, "nodeSelector")
-    affinity, known = rest.get("affinity") or {}, old.get("affinity") or {}
-    if affinity.get("nodeAffinity") != known.get("nodeAffinity"):
-        causes += _narrowed_affinity(affinity.get("nodeAffinity") or {}, known.get("nodeAffinity") or {})
-        if {**affinity, "nodeAffinity": None} == {**known, "nodeAffinity": None}:
+    affinity, previous = rest.get("affinity") or {}, old.get("affinity") or {}
+    if affinity.get("nodeAffinity") != previous.get("nodeAffinity"):
+        causes += _narrowed_affinity(affinity.get("nodeAffinity") or {}, previous.get("nodeAffinity") or {})
+        if {**affinity, "nodeAffinity": None} == {**previous, "nodeAffinity": None}:
             restore(rest, old, "affinity")
     return causes
 
@@ -131,7 +131,7 @@ def _has_only_additions(term: Object, was: Object) -> bool:
     return all((term.get(field) or [])[: len(was.get(field) or [])] == (was.get(field) or []) for field in fields)
 
 
-def _difference(new: Object, old: Object) -> str:
+def _diff(new: Object, old: Object) -> str:
     lines = []
     for field in sorted({*new, *old}):
         before, after = old.get(field), new.get(field)

@@ -12,13 +12,13 @@ from apiserver.objects.kinds.fields import not_negative
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.resource import ScalePaths, field_reader
-from apiserver.objects.kinds.tables import container_columns, labels_text, table_of, wide
+from apiserver.objects.kinds.tables import container_columns, format_labels, table_of, wide
 from apiserver.objects.kinds.workloads import labels_match, warn_of_template
 from apiserver.objects.meta import Object, check_long_name, label_selector_of, missing
 
 
 def _default(controller: Object) -> None:
-    """By default the selector and the labels are the labels of the template."""
+    """Sets defaults. The selector and the labels default to the template's labels."""
     spec = controller.setdefault("spec", {})
     spec.setdefault("replicas", 1)
     template = spec.get("template")
@@ -49,7 +49,7 @@ def _validate(controller: Object) -> list[Cause]:
 RESOURCE = declare(
     "v1 replicationcontrollers",
     storage_name="controllers",
-    table=table_of(*replica_set.COLUMNS, *container_columns(), wide("Selector", "spec.selector", show=labels_text)),
+    table=table_of(*replica_set.COLUMNS, *container_columns(), wide("Selector", "spec.selector", show=format_labels)),
     tracks_generation=True,
     scale=ScalePaths(selector="spec.selector"),
     orphans_dependents=True,

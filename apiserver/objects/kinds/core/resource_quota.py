@@ -1,4 +1,4 @@
-"""ResourceQuota (v1): how much of each resource the objects of a namespace may use together.
+"""ResourceQuota (v1): limits the total resource usage of the objects in a namespace.
 
 Upstream: pkg/apis/core/validation.
 """
@@ -9,22 +9,22 @@ from collections.abc import Callable
 from typing import Any
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import as_go_struct
-from apiserver.objects.kinds.resource_lists import is_standard_for_quota, quota_resource_name, resource_list
-from apiserver.objects.kinds.strategy import default_spec, empty_status
-from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.names.declare import declare
+from apiserver.objects.names.fields import as_go_struct
+from apiserver.objects.names.resource_lists import is_standard_for_quota, quota_resource_name, resource_list
+from apiserver.objects.names.strategy import default_spec, empty_status
+from apiserver.objects.names.tables import AGE, NAME, column, table_of
 
 _SCOPES = (
     "Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "PriorityClass", "CrossNamespacePodAffinity",
     "VolumeAttributesClass",
 )  # fmt: skip
 _SCOPES_WITHOUT_VALUES = ("Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "CrossNamespacePodAffinity")
-_OF_PODS = ("pods", "cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory")
+_POD_RESOURCES = ("pods", "cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory")
 _RESOURCES = {"BestEffort": ("pods",), "VolumeAttributesClass": ("persistentvolumeclaims", "requests.storage")}
-"""The standard resources that a scope can limit, if they are not _OF_PODS."""
-_OPPOSITES = (("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating"))
+"""The standard resources that a scope can limit. All other scopes can limit _POD_RESOURCES."""
+_CONFLICTING_SCOPES = (("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating"))
 
 
 def _validate(quota: Object) -> Causes:
@@ -34,7 +34,7 @@ def _validate(quota: Object) -> Causes:
     yield from (invalid("spec.scopes", scopes, "unsupported scope") for scope in scopes if scope not in _SCOPES)
     for scope in scopes:
         yield from _validate_resources(scope, spec, "spec.scopes", scopes)
-    for pair in _OPPOSITES:
+    for pair in _CONFLICTING_SCOPES:
         if all(scope in scopes for scope in pair):
             yield invalid("spec.scopes", scopes, "conflicting scopes")
     expressions = (spec.get("scopeSelector") or {}).get("matchExpressions") or ()
@@ -46,9 +46,9 @@ def _validate(quota: Object) -> Causes:
             yield invalid(f"{where}.scopeName", expression.get("scopeName", ""), "unsupported scope")
         yield from _validate_resources(expression.get("scopeName", ""), spec, where, {"MatchExpressions": shown})
         if expression.get("scopeName") in _SCOPES_WITHOUT_VALUES and operator != "Exists":
-            kinds = ", ".join(f"ResourceQuotaScope{scope}" for scope in _SCOPES_WITHOUT_VALUES[:-1])
+            names = ", ".join(f"ResourceQuotaScope{scope}" for scope in _SCOPES_WITHOUT_VALUES[:-1])
             last = f"ResourceQuotaScope{_SCOPES_WITHOUT_VALUES[-1]}"
-            yield invalid(f"{where}.operator", operator, f"must be 'Exists' when scope is any of {kinds} or {last}")
+            yield invalid(f"{where}.operator", operator, f"must be 'Exists' when scope is any of {names} or {last}")
         if operator in ("In", "NotIn"):
             if not values:
                 why = "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector"
@@ -62,10 +62,10 @@ def _validate(quota: Object) -> Causes:
 
 
 def _validate_resources(scope: str, spec: Object, path: str, value: Any) -> list[Cause]:
-    """A scope can limit only some of the standard resources. There is one error for each of the others."""
+    """Returns an error for each standard resource in the quota that the scope cannot limit."""
     if scope not in _SCOPES:
         return []
-    allowed = _RESOURCES.get(scope, _OF_PODS)
+    allowed = _RESOURCES.get(scope, _POD_RESOURCES)
     return [
         invalid(path, value, "unsupported scope applied to resource")
         for name in spec.get("hard") or ()
@@ -96,8 +96,8 @@ _LIMIT = (
 def _usage(*, of_limits: bool) -> Callable[[Object], str]:
     def show(status: Object) -> str:
         used, hard = status.get("used") or {}, sorted((status.get("hard") or {}).items())
-        shown = [(name, most) for name, most in hard if name.startswith("limits.") == of_limits]
-        return ", ".join(f"{name}: {used.get(name, '0')}/{most}" for name, most in shown)
+        shown = [(name, limit) for name, limit in hard if name.startswith("limits.") == of_limits]
+        return ", ".join(f"{name}: {used.get(name, '0')}/{limit}" for name, limit in shown)
 
     return show
 

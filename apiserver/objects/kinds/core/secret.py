@@ -1,6 +1,6 @@
 """Secret (v1): passwords, keys and certificates that pods read as files or environment variables.
 
-Secrets of the types that Kubernetes defines must have certain keys. `stringData` is never read: it is encoded into `data`.
+Secrets of the types that Kubernetes defines must have certain keys. `stringData` is write-only: it is encoded into `data`.
 
 Upstream: pkg/apis/core/v1/conversion.go, pkg/apis/core/validation.
 """
@@ -32,35 +32,35 @@ _ACCOUNT = "kubernetes.io/service-account.name"
 
 def _default(secret: Object) -> None:
     set_missing(secret, "type", "Opaque")
-    texts = secret.pop("stringData", None)
-    if texts:
+    string_data = secret.pop("stringData", None)
+    if string_data:
         data = secret.setdefault("data", {})
-        for key, text in texts.items():
-            data[key] = b64encode(text.encode()).decode()
+        for key, value in string_data.items():
+            data[key] = b64encode(value.encode()).decode()
 
 
 def _validate(secret: Object) -> list[Cause]:
     causes = validate_keys(secret, "data")
-    data, kind = secret.get("data") or {}, secret.get("type", "")
+    data, secret_type = secret.get("data") or {}, secret.get("type", "")
     if decoded_bytes(data) > MAX_DATA_BYTES:
         causes.append(too_long("data", MAX_DATA_BYTES))
-    for key in _REQUIRED_KEYS.get(kind, ()):
+    for key in _REQUIRED_KEYS.get(secret_type, ()):
         if key not in data:
             causes.append(missing(f"data[{key}]"))
         elif key in _JSON_KEYS:
-            causes += _registry_logins(data[key] or "", f"data[{key}]")
-    if kind == "kubernetes.io/ssh-auth" and not data.get("ssh-privatekey"):
+            causes += _validate_docker_config(data[key] or "", f"data[{key}]")
+    if secret_type == "kubernetes.io/ssh-auth" and not data.get("ssh-privatekey"):
         causes.append(missing("data[ssh-privatekey]"))
-    if kind == "kubernetes.io/basic-auth" and not {"username", "password"} & data.keys():
+    if secret_type == "kubernetes.io/basic-auth" and not {"username", "password"} & data.keys():
         causes += [missing("data[username]"), missing("data[password]")]
     annotations = secret["metadata"].get("annotations") or {}
-    if kind == "kubernetes.io/service-account-token" and not annotations.get(_ACCOUNT):
+    if secret_type == "kubernetes.io/service-account-token" and not annotations.get(_ACCOUNT):
         causes.append(missing(f"metadata.annotations[{_ACCOUNT}]"))
     return causes
 
 
-def _registry_logins(encoded: str, path: str) -> list[Cause]:
-    """The credentials for image registries are a JSON object. Error messages never contain it."""
+def _validate_docker_config(encoded: str, path: str) -> list[Cause]:
+    """Validates that image registry credentials are a JSON object. The error never contains them."""
     raw = b64decode(encoded)
     try:
         if isinstance(orjson.loads(raw), dict | None):
@@ -80,11 +80,11 @@ def _warn(secret: Object, old: Object | None) -> list[str]:
     """Warns if the certificate and key of a TLS Secret do not match, because a server that uses them would fail later."""
     if secret.get("type") != _TLS:
         return []
-    from apiserver.objects.kinds.certificates.x509 import explain_pair  # slow to import
+    from apiserver.objects.kinds.certificates.x509 import key_pair_error  # slow to import
 
     data = secret.get("data") or {}
     certificates, key = (b64decode(data.get(name) or "").decode(errors="replace") for name in _REQUIRED_KEYS[_TLS])
-    why = explain_pair(certificates, key)
+    why = key_pair_error(certificates, key)
     return [why] if why else []
 
 

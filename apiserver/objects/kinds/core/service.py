@@ -31,7 +31,7 @@ from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import replace_status_with, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, labels_text, nested, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, format_labels, nested, table_of, wide
 from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
@@ -88,33 +88,33 @@ def _prepare_create(service: Object) -> None:
 
 def _validate(service: Object) -> Causes:
     spec = service.get("spec") or {}
-    kind, ports = spec.get("type", ""), spec.get("ports") or []
-    if not ports and kind != EXTERNAL_NAME and not is_headless(spec):
+    type_, ports = spec.get("type", ""), spec.get("ports") or []
+    if not ports and type_ != EXTERNAL_NAME and not is_headless(spec):
         yield missing("spec.ports")
-    yield from _type(spec, kind, ports)
+    yield from _type(spec, type_, ports)
     yield from _ports(ports)
     yield from validate_labels(spec.get("selector") or {}, "spec.selector")
     yield from choice(spec.get("sessionAffinity"), "spec.sessionAffinity", enum("v1.ServiceAffinity"))
     yield from _affinity(spec)
-    if kind != EXTERNAL_NAME:
+    if type_ != EXTERNAL_NAME:
         yield from _addresses(spec)
     for index, address in enumerate(spec.get("externalIPs") or ()):
         yield from ip(address, f"spec.externalIPs[{index}]", special=False)
-    yield from choice(kind, "spec.type", _TYPES)
-    yield from _duplicate_ports(ports, kind)
-    yield from _load_balancer(spec, kind)
-    yield from _traffic_policies(spec, kind)
+    yield from choice(type_, "spec.type", _TYPES)
+    yield from _duplicate_ports(ports, type_)
+    yield from _load_balancer(spec, type_)
+    yield from _traffic_policies(spec, type_)
 
 
-def _type(spec: Object, kind: str, ports: list[Object]) -> Causes:
-    if kind == LOAD_BALANCER:
+def _type(spec: Object, type_: str, ports: list[Object]) -> Causes:
+    if type_ == LOAD_BALANCER:
         why = f"may not expose port {_KUBELET_PORT} externally since it is used by kubelet"
         for index, entry in enumerate(ports):
             if entry.get("port") == _KUBELET_PORT:
                 yield invalid(f"spec.ports[{index}]", _KUBELET_PORT, why)
-    if kind in (LOAD_BALANCER, NODE_PORT) and is_headless(spec):
-        yield invalid("spec.clusterIPs[0]", HEADLESS, f"may not be set to 'None' for {kind} services")
-    if kind == EXTERNAL_NAME:
+    if type_ in (LOAD_BALANCER, NODE_PORT) and is_headless(spec):
+        yield invalid("spec.clusterIPs[0]", HEADLESS, f"may not be set to 'None' for {type_} services")
+    if type_ == EXTERNAL_NAME:
         for field in ("clusterIPs", "ipFamilies", "ipFamilyPolicy"):
             if spec.get(field):
                 yield forbidden(f"spec.{field}", "may not be set for ExternalName services")
@@ -140,8 +140,8 @@ def _ports(ports: list[Object]) -> Causes:
 _NO_PORT = {"Name": "", "Protocol": "", "AppProtocol": None, "Port": 0, "TargetPort": 0, "NodePort": 0}
 
 
-def _duplicate_ports(ports: list[Object], kind: str) -> Causes:
-    if kind == CLUSTER_IP:
+def _duplicate_ports(ports: list[Object], type_: str) -> Causes:
+    if type_ == CLUSTER_IP:
         why = "may not be used when `type` is 'ClusterIP'"
         yield from (
             forbidden(f"spec.ports[{n}].nodePort", why) for n, entry in enumerate(ports) if entry.get("nodePort")
@@ -161,10 +161,10 @@ def _duplicate_ports(ports: list[Object], kind: str) -> Causes:
 
 
 def _affinity(spec: Object) -> list[Cause]:
-    config, kind, where = spec.get("sessionAffinityConfig"), spec.get("sessionAffinity"), "spec.sessionAffinityConfig"
-    if kind == "None" and config is not None:
+    config, type_, where = spec.get("sessionAffinityConfig"), spec.get("sessionAffinity"), "spec.sessionAffinityConfig"
+    if type_ == "None" and config is not None:
         return [forbidden(where, "must not be set when session affinity is None")]
-    if kind != "ClientIP":
+    if type_ != "ClientIP":
         return []
     if config is None:
         return [missing(where, "when session affinity type is ClientIP")]
@@ -189,15 +189,15 @@ def _addresses(spec: Object) -> Causes:
             yield not_supported(f"spec.ipFamilies[{index}]", family, FAMILIES)
         else:
             yield from unique(family, f"spec.ipFamilies[{index}]", seen)
-    versions: list[int] = []  # of the addresses; 0 for an invalid one
+    versions: list[int] = []  # the IP versions of the addresses; 0 for an invalid one
     for index, address in enumerate(addresses):
         if address == HEADLESS and index == 0:
             if len(addresses) > 1:
                 yield invalid(path, addresses, "'None' must be the first and only value")
             continue
-        wrong = ip(address, f"{path}[{index}]")
-        yield from wrong
-        versions.append(0 if wrong else parse_ip(address).version)
+        errors = ip(address, f"{path}[{index}]")
+        yield from errors
+        versions.append(0 if errors else parse_ip(address).version)
     if len(addresses) > 2:
         yield invalid(path, addresses, "may only hold up to 2 values")
     if versions in ([4, 4], [6, 6]):
@@ -209,31 +209,31 @@ def _addresses(spec: Object) -> Causes:
             yield invalid(f"{path}[{index}]", addresses[index], why)
 
 
-def _load_balancer(spec: Object, kind: str) -> list[Cause]:
+def _load_balancer(spec: Object, type_: str) -> list[Cause]:
     sources, why = spec.get("loadBalancerSourceRanges") or [], "may only be used when `type` is 'LoadBalancer'"
     path = "spec.LoadBalancerSourceRanges"  # Kubernetes' spelling
-    causes = [forbidden(path, why)] if sources and kind != LOAD_BALANCER else []
+    causes = [forbidden(path, why)] if sources and type_ != LOAD_BALANCER else []
     for index, source in enumerate(sources):
         causes += cidr(source.strip(), f"{path}[{index}]")
-    if kind == LOAD_BALANCER:
+    if type_ == LOAD_BALANCER:
         if spec.get("loadBalancerClass") is not None:
             causes += label_name(spec["loadBalancerClass"], "spec.loadBalancerClass")
         return causes
-    others = ("allocateLoadBalancerNodePorts", "loadBalancerClass")
-    return causes + [forbidden(f"spec.{field}", why) for field in others if spec.get(field) is not None]
+    fields = ("allocateLoadBalancerNodePorts", "loadBalancerClass")
+    return causes + [forbidden(f"spec.{field}", why) for field in fields if spec.get(field) is not None]
 
 
-def _traffic_policies(spec: Object, kind: str) -> Causes:
-    outside, inside = spec.get("externalTrafficPolicy", ""), spec.get("internalTrafficPolicy")
+def _traffic_policies(spec: Object, type_: str) -> Causes:
+    external, internal = spec.get("externalTrafficPolicy", ""), spec.get("internalTrafficPolicy")
     if is_externally_accessible(spec):
-        yield from choice(outside, "spec.externalTrafficPolicy", _TRAFFIC_POLICIES)
-    elif outside:
-        yield invalid("spec.externalTrafficPolicy", outside, "may only be set for externally-accessible services")
+        yield from choice(external, "spec.externalTrafficPolicy", _TRAFFIC_POLICIES)
+    elif external:
+        yield invalid("spec.externalTrafficPolicy", external, "may only be set for externally-accessible services")
     health = spec.get("healthCheckNodePort", 0)
     if health and not needs_health_port(spec):
         why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
         yield invalid("spec.healthCheckNodePort", health, why)
-    yield from choice(inside, "spec.internalTrafficPolicy", _TRAFFIC_POLICIES, optional=kind == EXTERNAL_NAME)
+    yield from choice(internal, "spec.internalTrafficPolicy", _TRAFFIC_POLICIES, optional=type_ == EXTERNAL_NAME)
     choices = ("PreferClose", "PreferSameZone", "PreferSameNode")
     yield from choice(spec.get("trafficDistribution"), "spec.trafficDistribution", choices, nullable=True)
 
@@ -272,7 +272,7 @@ def _cluster_address(spec: Object) -> str:
     return (spec.get("clusterIPs") or [spec.get("clusterIP")])[0] or NONE
 
 
-def _port_text(entry: Object) -> str:
+def _format_port(entry: Object) -> str:
     node_port = f":{entry['nodePort']}" if entry.get("nodePort") else ""
     return f"{entry.get('port')}{node_port}/{entry.get('protocol', 'TCP')}"
 
@@ -295,9 +295,9 @@ RESOURCE = declare(
         column("Type", "spec.type"),
         column("Cluster-IP", "spec", {}, show=_cluster_address),
         column("External-IP", _external_address),
-        column("Port(s)", "spec.ports", show=lambda ports: ",".join(map(_port_text, ports)) or NONE),
+        column("Port(s)", "spec.ports", show=lambda ports: ",".join(map(_format_port, ports)) or NONE),
         AGE,
-        wide("Selector", "spec.selector", show=labels_text),
+        wide("Selector", "spec.selector", show=format_labels),
     ),
     create_on_update=True,
     returns_deleted=True,

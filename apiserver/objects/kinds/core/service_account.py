@@ -23,8 +23,8 @@ def _warn(account: Object, old: Object | None) -> list[str]:
     had = _ENFORCE_SECRETS in ((old or {}).get("metadata", {}).get("annotations") or {})
     if had or _ENFORCE_SECRETS not in (account["metadata"].get("annotations") or {}):
         return []
-    text = "deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets"
-    return [f"metadata.annotations[{_ENFORCE_SECRETS}]: {text}"]
+    message = "deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets"
+    return [f"metadata.annotations[{_ENFORCE_SECRETS}]: {message}"]
 
 
 RESOURCE = declare(

@@ -31,7 +31,7 @@ def needs_health_port(spec: Object) -> bool:
 def prepare_update(service: Object, old: Object) -> None:
     keep_status(service, old)
     spec, before = service["spec"], old.get("spec") or {}
-    _drop_of_old_type(spec, before)
+    _drop_type_dependent_fields(spec, before)
     if EXTERNAL_NAME not in (spec["type"], before.get("type")):
         if not spec.get("clusterIP") and not spec.get("clusterIPs"):
             restore(spec, before, "clusterIP", "clusterIPs")
@@ -41,18 +41,18 @@ def prepare_update(service: Object, old: Object) -> None:
         _keep_node_ports(spec, before)
     if not spec.get("healthCheckNodePort") and needs_health_port(spec) and needs_health_port(before):
         restore(spec, before, "healthCheckNodePort")
-    _follow_address(spec, before)
+    _normalize_cluster_ips(spec, before)
     mirror_address(spec)
 
 
-def _drop_of_old_type(spec: Object, before: Object) -> None:
+def _drop_type_dependent_fields(spec: Object, before: Object) -> None:
     now, was = spec["type"], before.get("type")
     if now == EXTERNAL_NAME and was != EXTERNAL_NAME:
         _drop_unchanged(spec, before, "clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
     if has_node_ports(before) and not has_node_ports(spec):
-        known = [port.get("nodePort") for port in before.get("ports") or ()]
+        old_node_ports = [port.get("nodePort") for port in before.get("ports") or ()]
         ports = spec.get("ports") or ()
-        if all(not port.get("nodePort") or port["nodePort"] in known for port in ports):
+        if all(not port.get("nodePort") or port["nodePort"] in old_node_ports for port in ports):
             for port in ports:
                 port.pop("nodePort", None)
     if is_externally_accessible(before) and not is_externally_accessible(spec):
@@ -80,8 +80,8 @@ def _keep_node_ports(spec: Object, before: Object) -> None:
             port["nodePort"] = number
 
 
-def _follow_address(spec: Object, before: Object) -> None:
-    """If a client changed only clusterIP, or removed only clusterIPs, changes the other field accordingly."""
+def _normalize_cluster_ips(spec: Object, before: Object) -> None:
+    """Updates the other field if a client changed only clusterIP, or removed only clusterIPs."""
     address, addresses = spec.get("clusterIP", ""), spec.get("clusterIPs") or []
     was, all_before = before.get("clusterIP", ""), before.get("clusterIPs") or []
     if spec["type"] == EXTERNAL_NAME or not was:
@@ -103,7 +103,7 @@ def mirror_address(spec: Object) -> None:
 
 
 def validate_update(service: Object, old: Object) -> Causes:
-    """The primary cluster IP and IP family are immutable. A secondary one can be added and removed."""
+    """Validates an update. The primary cluster IP and IP family are immutable; a secondary one can be added or removed."""
     spec, before = service["spec"], old.get("spec") or {}
     if EXTERNAL_NAME in (spec.get("type"), before.get("type")) or (is_headless(spec) and is_headless(before)):
         return
@@ -123,5 +123,5 @@ def validate_update(service: Object, old: Object) -> Causes:
 
 
 def addresses_of(spec: Object) -> list[str]:
-    """The cluster IPs of a Service. A client may have set only the legacy field clusterIP."""
+    """Returns the cluster IPs of a Service. A client may have set only the legacy field clusterIP."""
     return spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])

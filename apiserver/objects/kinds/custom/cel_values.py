@@ -23,14 +23,14 @@ from apiserver.objects.meta.cel import (
     Duration,
     StructType,
     escape_keyword,
-    parse_span,
+    parse_cel_duration,
     parse_timestamp,
     parse_type,
 )
 from apiserver.objects.meta.structural import Schema
 
-_SPAN = re.compile(r"(\d+)\s*([A-Za-zµ]+)", re.ASCII)
-_MAX_SPAN_CHARS = 64
+_DURATION_TERM = re.compile(r"(\d+)\s*([A-Za-zµ]+)", re.ASCII)
+_MAX_DURATION_CHARS = 64
 _UNITS = (
     (("ns", "nano"), 1), (("us", "µs", "micro"), 10**3), (("ms", "milli"), 10**6), (("s", "sec"), 10**9),
     (("m", "min"), 60 * 10**9), (("h", "hr", "hour"), 3600 * 10**9), (("d", "day"), 24 * 3600 * 10**9),
@@ -41,11 +41,11 @@ _ESCAPES = (("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/"
 MAX_REQUEST_BYTES = 3 * 1024 * 1024
 _NAME = CelType("string", size=MAX_REQUEST_BYTES - 2)
 _KEY = CelType("string", size=0)
-"""The type of a map key. Kubernetes does not know its length, and estimates it as 0."""
+"""The type of a map key. Kubernetes has no bound for its length, and estimates it as 0."""
 
 
 def escape(name: str) -> str | None:
-    """The name of a property in CEL; None if it cannot be escaped."""
+    """Returns a property's name in CEL, or None if it cannot be escaped."""
     if escape_keyword(name) != name:
         return escape_keyword(name)
     if not _ACCESSIBLE.fullmatch(name):
@@ -56,7 +56,7 @@ def escape(name: str) -> str | None:
 
 
 def to_cel(value: Any, schema: Schema, *, is_whole: bool = False) -> Any:
-    """Converts a value. is_whole: whether it is a whole resource, with apiVersion, kind and metadata."""
+    """Converts a value to CEL. `is_whole` is true for a resource root, which has apiVersion, kind and metadata."""
     if isinstance(value, dict):
         return _map(value, schema, is_whole or schema.embedded)
     if isinstance(value, list):
@@ -78,27 +78,30 @@ def _map(value: dict[str, Any], schema: Schema, is_whole: bool) -> dict[str, Any
     if not schema.properties and not is_whole:
         additional = schema.additional
         return {key: inner if additional is None else to_cel(inner, additional) for key, inner in value.items()}
-    made = {}
+    converted = {}
     for key, inner in value.items():
         found = schema.properties.get(key)
         if is_whole and key in ("apiVersion", "kind"):
-            made[key] = inner
+            converted[key] = inner
         elif is_whole and key == "metadata":
-            made[key] = {name: inner[name] for name in ("name", "generateName") if name in inner}
+            converted[key] = {name: inner[name] for name in ("name", "generateName") if name in inner}
         elif found is not None:
             escaped = escape(key)
             if escaped is not None:
-                made[escaped] = to_cel(inner, found)
-    return made
+                converted[escaped] = to_cel(inner, found)
+    return converted
 
 
 def type_of(schema: Schema, *, is_whole: bool = False) -> CelType:
-    """The type of the values that `to_cel` returns. is_whole: whether it is the schema of a whole resource."""
+    """Returns the CEL type of the values that `to_cel` returns. `is_whole` is true for a resource root."""
     return _find_type(schema, is_whole) or DYN
 
 
 def _find_type(schema: Schema, is_whole: bool = False) -> CelType | None:
-    """None for values without a schema type. Expressions cannot use them, nor fields that are only preserved."""
+    """Returns the CEL type, or None if the schema has no type.
+
+    Expressions cannot use untyped values or preserved unknown fields.
+    """
     if schema.int_or_string or (schema.nullable and schema.type):
         return DYN
     if schema.type == "array":
@@ -128,20 +131,20 @@ def _type_of_object(schema: Schema, is_whole: bool) -> CelType | None:
     return StructType("object", fields)
 
 
-# Sizes, for estimates of costs. Upstream: apiserver/pkg/cel/common/schemas.go -------------------------------
+# Size bounds for cost estimation. Upstream: apiserver/pkg/cel/common/schemas.go ---------------------------------
 
 
 def max_items(schema: Schema) -> int:
-    """The maximum number of items or properties of a value, given the request size limit."""
+    """Returns the maximum number of items or properties of a value, given the request size limit."""
     if schema.type == "array":
-        least = 2 if schema.items is None else min_json_bytes(schema.items)
-        return (MAX_REQUEST_BYTES - 2) // (least + 1) if schema.max_items is None else int(schema.max_items)
-    least = 2 if schema.additional is None else min_json_bytes(schema.additional)
-    return (MAX_REQUEST_BYTES - 2) // (least + 6) if schema.max_properties is None else int(schema.max_properties)
+        min_bytes = 2 if schema.items is None else min_json_bytes(schema.items)
+        return (MAX_REQUEST_BYTES - 2) // (min_bytes + 1) if schema.max_items is None else int(schema.max_items)
+    min_bytes = 2 if schema.additional is None else min_json_bytes(schema.additional)
+    return (MAX_REQUEST_BYTES - 2) // (min_bytes + 6) if schema.max_properties is None else int(schema.max_properties)
 
 
 def _max_bytes(schema: Schema) -> int:
-    """The maximum size of a string in bytes. A character has up to four."""
+    """Returns the maximum size of a string in bytes. A character has up to four."""
     if schema.max_length is not None:
         return int(schema.max_length) * 4
     if schema.enum:
@@ -150,7 +153,7 @@ def _max_bytes(schema: Schema) -> int:
 
 
 def min_json_bytes(schema: Schema) -> int:
-    """The minimum size of a value as JSON, in bytes."""
+    """Returns the minimum size of a value as JSON, in bytes."""
     if schema.type != "object":
         return {"integer": 1, "number": 1, "boolean": 4}.get(schema.type, 2)
     needed = (name for name in schema.required if name in schema.properties)
@@ -158,25 +161,25 @@ def min_json_bytes(schema: Schema) -> int:
     return 2 + sum(len(name) + 4 + min_json_bytes(inner) for name, inner in fields if not inner.has_default)
 
 
-def _to_timestamp(text: str) -> Any:
-    return parse_timestamp(f"{text}T00:00:00Z" if len(text) == 10 else text)
+def _to_timestamp(value: str) -> Any:
+    return parse_timestamp(f"{value}T00:00:00Z" if len(value) == 10 else value)
 
 
-def _to_duration(text: str) -> Duration:
+def _to_duration(value: str) -> Duration:
     """Parses a duration in Go's format, or whole numbers with longer units, such as "1d" and "2 weeks"."""
     try:
-        return parse_span(text)
+        return parse_cel_duration(value)
     except ValueError:
-        if len(text) > _MAX_SPAN_CHARS:
+        if len(value) > _MAX_DURATION_CHARS:
             raise
-        total = sum(int(number) * _unit_ns(unit.lower()) for number, unit in _SPAN.findall(text))
+        total = sum(int(number) * _unit_ns(unit.lower()) for number, unit in _DURATION_TERM.findall(value))
         if not 0 < total < 2**63:
             raise
         return Duration(total)
 
 
 def _unit_ns(unit: str) -> int:
-    """The length of a time unit in nanoseconds; 0 for an unknown unit."""
+    """Returns the length of a time unit in nanoseconds, or 0 for an unknown unit."""
     return next((ns for names, ns in _UNITS if unit in names or unit.startswith(names[-1])), 0)
 
 
@@ -187,4 +190,4 @@ _FORMATS: dict[str, tuple[str, Callable[[str], Any]]] = {
     "duration": ("duration", _to_duration),
     "byte": ("bytes", partial(b64decode, validate=True)),
 }
-"""format: (type in CEL, function that converts a string; raises ValueError)"""
+"""For each string format, its CEL type and a parser that raises ValueError."""

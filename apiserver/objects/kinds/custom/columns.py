@@ -31,32 +31,36 @@ def custom_table(declared: list[Object]) -> Table:
 
 
 def _column(printer_column: Object) -> Cell:
-    """Raises PathError."""
-    path, kind = printer_column["jsonPath"], printer_column.get("type", "string")
+    """Builds one printer column. Raises PathError if its JSONPath is invalid."""
+    path, column_type = printer_column["jsonPath"], printer_column.get("type", "string")
     description = printer_column.get("description") or f"Custom resource definition column (in JSONPath format): {path}"
     column = Column(
-        printer_column["name"], kind, printer_column.get("format", ""), description, printer_column.get("priority", 0)
+        printer_column["name"],
+        column_type,
+        printer_column.get("format", ""),
+        description,
+        printer_column.get("priority", 0),
     )
     find = compile_path(path)
 
     def cell(obj: Object, now: float) -> Any:
         found = find(obj)
-        return _convert(found, kind, now) if found else None
+        return _convert(found, column_type, now) if found else None
 
     return Cell(column, cell)
 
 
-def _convert(found: list[Any], kind: str, now: float) -> Any:
-    """The cell for the values that a JSONPath found: the first one, or None if it is not of the column's type."""
+def _convert(found: list[Any], column_type: str, now: float) -> Any:
+    """Returns the first JSONPath match as a cell value, or None if it is not of the column's type."""
     value = found[0]
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
-    if kind == "integer":
+    if column_type == "integer":
         return int(value) if is_number and abs(value) < MAX_INTEGER else None
-    if kind == "number":
+    if column_type == "number":
         return value if is_number else None
-    if kind == "boolean":
+    if column_type == "boolean":
         return value if isinstance(value, bool) else None
-    if kind != "date":
+    if column_type != "date":
         return "<no value>" if value is None else printed(value)
     try:
         return age(value, now) if isinstance(value, str) else None
@@ -65,7 +69,7 @@ def _convert(found: list[Any], kind: str, now: float) -> Any:
 
 
 def printed(value: Any) -> str:
-    """A value as Kubernetes prints it."""
+    """Formats a value as Kubernetes prints it."""
     if isinstance(value, str):
         return value
     if isinstance(value, bool):

@@ -34,9 +34,9 @@ def object_meta() -> Type:
 
 
 def decode_custom(obj: Object, schema: Schema) -> list[str]:
-    """Removes unknown fields and nulls in place and converts metadata to canonical form; returns the paths of the unknown fields.
+    """Prunes unknown fields and nulls in place, and converts metadata to canonical form.
 
-    Raises DecodeError for metadata that cannot be read.
+    Returns the paths of the unknown fields. Raises DecodeError for malformed metadata.
     """
     unknown: list[str] = []
     _decode_metadata(obj, "", unknown)
@@ -51,7 +51,7 @@ def decode_custom(obj: Object, schema: Schema) -> list[str]:
 
 
 def repair_custom(obj: Object, schema: Schema) -> None:
-    """Like `decode_custom`, but for stored objects: metadata of embedded objects that is invalid is dropped, not rejected."""
+    """Prunes a stored object like `decode_custom`, but drops invalid embedded metadata instead of rejecting it."""
     prune(obj, schema, [], is_whole=True)
     drop_nulls(obj, schema)
     for _, inner in embedded(obj, schema):
@@ -71,7 +71,7 @@ def _decode_metadata(obj: Object, path: str, unknown: list[str]) -> None:
 
 
 def embedded(value: Any, schema: Schema, path: str = "") -> Iterator[tuple[str, Object]]:
-    """(path, object) of each embedded object, outer ones first."""
+    """Yields (path, object) for each embedded object, outer ones first."""
     if not has_embedded(schema):
         return
     if isinstance(value, dict):
@@ -87,14 +87,14 @@ def embedded(value: Any, schema: Schema, path: str = "") -> Iterator[tuple[str, 
 
 
 def has_embedded(schema: Schema) -> bool:
-    """Whether the schema or one below it is that of an embedded object."""
+    """Returns whether the schema or a nested one has x-kubernetes-embedded-resource."""
     if schema.holds_embedded is None:
         schema.holds_embedded = schema.embedded or any(map(has_embedded, schema.children))
     return schema.holds_embedded
 
 
 def validate_embedded(obj: Object, schema: Schema) -> list[Cause]:
-    """Validates embedded objects: they need apiVersion and kind, and metadata is valid, but may lack a name."""
+    """Validates embedded objects. They need apiVersion and kind, and valid metadata, which may lack a name."""
     causes: list[Cause] = []
     for path, inner in embedded(obj, schema):
         version, kind = inner.get("apiVersion", ""), inner.get("kind", "")
@@ -105,9 +105,9 @@ def validate_embedded(obj: Object, schema: Schema) -> list[Cause]:
         if not kind.strip():
             causes.append(missing(child(path, "kind"), "must not be empty"))
         else:
-            wrong = check_dns1035_label(kind.lower())
-            if wrong:
-                why = f"may have mixed case, but should otherwise match: {','.join(wrong)}"
+            errors = check_dns1035_label(kind.lower())
+            if errors:
+                why = f"may have mixed case, but should otherwise match: {','.join(errors)}"
                 causes.append(invalid(child(path, "kind"), kind, why))
         metadata = inner.get("metadata")
         if isinstance(metadata, dict):

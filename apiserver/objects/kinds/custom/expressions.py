@@ -33,25 +33,25 @@ MAX_MESSAGE = 5_120
 
 _OLD_SELF = re.compile(r"\boldSelf\b")
 # A string literal. An unterminated one extends to the end of the rule.
-_TEXT = re.compile(r"\"(?:[^\"\\]|\\.)*+\"?|'(?:[^'\\]|\\.)*+'?")
+_STRING_LITERAL = re.compile(r"\"(?:[^\"\\]|\\.)*+\"?|'(?:[^'\\]|\\.)*+'?")
 
 
 class ValidationRule:
-    """A compiled rule. program: None if it could not be compiled."""
+    """A compiled validation rule. Its `program` is None if compilation failed."""
 
-    __slots__ = ("fields", "is_optional", "message", "program", "reason", "message_program", "text", "uses_old")
+    __slots__ = ("fields", "is_optional", "message", "program", "reason", "message_program", "expression", "uses_old")
 
-    def __init__(self, source: Object, itself: CelType) -> None:
-        """`itself` is the CEL type of the variable `self`."""
-        self.text: str = source.get("rule") or ""
+    def __init__(self, source: Object, self_type: CelType) -> None:
+        """Compiles the rule. `self_type` is the CEL type of the variable `self`."""
+        self.expression: str = source.get("rule") or ""
         self.message = (source.get("message") or "").strip()
         self.reason: str = source.get("reason") or "FieldValueInvalid"
         self.fields = field_path(source.get("fieldPath") or "") or ()
-        self.uses_old = uses_old_self(self.text)
+        self.uses_old = uses_old_self(self.expression)
         self.is_optional = bool(source.get("optionalOldSelf"))
-        self.program = _try_compile(self.text, itself, is_optional=self.is_optional)
+        self.program = _try_compile(self.expression, self_type, is_optional=self.is_optional)
         expression = source.get("messageExpression") or ""
-        self.message_program = _try_compile(expression, itself, is_optional=self.is_optional) if expression else None
+        self.message_program = _try_compile(expression, self_type, is_optional=self.is_optional) if expression else None
 
     @property
     def is_quick(self) -> bool:
@@ -60,41 +60,41 @@ class ValidationRule:
 
 
 class Expressions:
-    """The rules of a schema and of the schemas below it."""
+    """The compiled rules of a schema and of its nested schemas."""
 
-    def __init__(self, schema: Schema, rules: list[ValidationRule], below: dict[str, Expressions]) -> None:
-        self.is_quick: bool = all(rule.is_quick for rule in rules) and all(each.is_quick for each in below.values())
+    def __init__(self, schema: Schema, rules: list[ValidationRule], nested: dict[str, Expressions]) -> None:
+        self.is_quick: bool = all(rule.is_quick for rule in rules) and all(each.is_quick for each in nested.values())
         self._schema = schema
         self._rules = rules
-        self._below = below  # by property; "{}" for every value of a map, "[]" for every item of a list
+        self._nested = nested  # by property; "{}" for every value of a map, "[]" for every item of a list
 
     def validate(self, obj: Object, old: Object | None) -> list[Cause]:
-        """Evaluates the rules for a resource. old: the stored object, None on a create."""
+        """Evaluates the rules for a resource. `old` is the stored object, or None on create."""
         return self._validate(obj, old, "", Budget(), is_whole=True)
 
     def _validate(self, value: Any, old: Any, path: str, budget: Budget, *, is_whole: bool = False) -> list[Cause]:
         """Evaluates the rules for a value. `old` is its previous value, or None. Missing values are skipped."""
-        if value is None or (not self._rules and not self._below) or budget.left < 0:
+        if value is None or (not self._rules and not self._nested) or budget.left < 0:
             return []
         is_same = old is not None and same(value, old)
         causes = self._evaluate(value, old, path, budget, is_whole, is_same)
-        below, schema = self._below, self._schema
+        nested, schema = self._nested, self._schema
         if isinstance(value, dict):
             former = old if isinstance(old, dict) else {}
             for key, inner in value.items():
-                found = below.get(key) if key in schema.properties else below.get("{}")
+                found = nested.get(key) if key in schema.properties else nested.get("{}")
                 if found is not None:
                     where = child(path, key) if key in schema.properties else at(path, key)
                     causes += found._validate(inner, former.get(key), where, budget)
-        elif isinstance(value, list) and "[]" in below:
-            known = {}
+        elif isinstance(value, list) and "[]" in nested:
+            old_by_key = {}
             if isinstance(old, list) and schema.list_type == "map":
-                known = {key_of(item, schema.list_keys): item for item in old}
+                old_by_key = {key_of(item, schema.list_keys): item for item in old}
             for index, item in enumerate(value):
-                before = known.get(key_of(item, schema.list_keys)) if known else None
+                before = old_by_key.get(key_of(item, schema.list_keys)) if old_by_key else None
                 if before is None and is_same:
                     continue  # the whole list is unchanged
-                causes += below["[]"]._validate(item, before, at(path, index), budget)
+                causes += nested["[]"]._validate(item, before, at(path, index), budget)
         return causes
 
     def _evaluate(self, value: Any, old: Any, path: str, budget: Budget, is_whole: bool, is_same: bool) -> list[Cause]:
@@ -120,18 +120,21 @@ class Expressions:
 
 
 def compile_rules(schema: Schema, *, is_whole: bool = True) -> Expressions:
-    """Compiles the rules of a schema. A rule that cannot be compiled rejects every value. is_whole: see `type_of`."""
-    below: dict[str, Expressions] = {}
+    """Compiles the rules of a schema. `is_whole` is true for a resource root.
+
+    A rule that fails to compile rejects every value.
+    """
+    nested: dict[str, Expressions] = {}
     for name, inner in _children(schema):
         if has_rules(inner):
-            below[name] = compile_rules(inner, is_whole=False)
-    itself = type_of(schema, is_whole=is_whole)
-    rules = [ValidationRule(source, itself) for each in (schema, *schema.all_of) for source in each.rules]
-    return Expressions(schema, rules, below)
+            nested[name] = compile_rules(inner, is_whole=False)
+    self_type = type_of(schema, is_whole=is_whole)
+    rules = [ValidationRule(source, self_type) for each in (schema, *schema.all_of) for source in each.rules]
+    return Expressions(schema, rules, nested)
 
 
 def uses_old_self(rule: str) -> bool:
-    return _OLD_SELF.search(_TEXT.sub("", rule)) is not None
+    return _OLD_SELF.search(_STRING_LITERAL.sub("", rule)) is not None
 
 
 def _children(schema: Schema) -> list[tuple[str, Schema]]:
@@ -143,14 +146,14 @@ def _children(schema: Schema) -> list[tuple[str, Schema]]:
     return found
 
 
-def rule_types(itself: CelType, *, is_optional: bool) -> dict[str, CelType]:
-    """The types of the variables of a rule. itself: of `self`. is_optional: optionalOldSelf."""
-    return {"self": itself, "oldSelf": CelType(OPTIONAL, itself) if is_optional else itself}
+def rule_types(self_type: CelType, *, is_optional: bool) -> dict[str, CelType]:
+    """Returns the types of a rule's variables `self` and `oldSelf`. `is_optional` is the rule's optionalOldSelf."""
+    return {"self": self_type, "oldSelf": CelType(OPTIONAL, self_type) if is_optional else self_type}
 
 
-def _try_compile(text: str, itself: CelType, *, is_optional: bool) -> Program | None:
+def _try_compile(expression: str, self_type: CelType, *, is_optional: bool) -> Program | None:
     try:
-        return compile_expression(text, rule_types(itself, is_optional=is_optional))
+        return compile_expression(expression, rule_types(self_type, is_optional=is_optional))
     except CompileError:
         return None
 
@@ -158,11 +161,14 @@ def _try_compile(text: str, itself: CelType, *, is_optional: bool) -> Program | 
 def _evaluate_rule(
     rule: ValidationRule, data: Object, type_name: str, value: Any, path: str, budget: Budget
 ) -> Cause | None:
-    """The cause if a rule is not satisfied, else None. An error names the type; a broken rule the value, if that is short."""
-    text = rule.message or rule.text.strip()
+    """Evaluates a rule. Returns None if it holds, and otherwise the cause.
+
+    The cause of an evaluation error shows the value's type. That of a violated rule shows the value, if it is a scalar.
+    """
+    message = rule.message or rule.expression.strip()
     where = path or "<nil>"  # for a rule of the whole object
     if rule.program is None:
-        return invalid(where, type_name, f"rule compile error: {text}")
+        return invalid(where, type_name, f"rule compile error: {message}")
     try:
         if rule.program.evaluate(data, budget) is True:
             return None
@@ -170,32 +176,32 @@ def _evaluate_rule(
         if budget.left < 0:
             return invalid(where, type_name, _NO_BUDGET)
         budget.left = -1
-        why = f"'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {text}"
+        why = f"'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {message}"
         return invalid(where, type_name, why)
     except EvaluationError as error:
-        why = f"{error} evaluating rule: {text}"
+        why = f"{error} evaluating rule: {message}"
         if str(error) == "no such overload":
-            why = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {text}"
+            why = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {message}"
         return invalid(where, type_name, why)
-    text = _message(rule, data, budget) or rule.message or f"failed rule: {text}"
+    message = _message(rule, data, budget) or rule.message or f"failed rule: {message}"
     for name in rule.fields:
         path = where = child(path, name)
     if rule.reason == "FieldValueForbidden":
-        return forbidden(where, text)
+        return forbidden(where, message)
     if rule.reason == "FieldValueRequired":
-        return missing(where, text)
-    is_short = type_name not in ("object", "array")
+        return missing(where, message)
+    is_scalar = type_name not in ("object", "array")
     if rule.reason == "FieldValueDuplicate":
-        return duplicate(where, value) if is_short else Cause("FieldValueDuplicate", "Duplicate value", where)
-    return invalid(where, value, text) if is_short else invalid_without_value(where, text)
+        return duplicate(where, value) if is_scalar else Cause("FieldValueDuplicate", "Duplicate value", where)
+    return invalid(where, value, message) if is_scalar else invalid_without_value(where, message)
 
 
 def _message(rule: ValidationRule, data: Object, budget: Budget) -> str:
-    """The value of messageExpression; "" if there is none, or if it fails."""
+    """Returns the value of messageExpression, or "" if there is none or it fails."""
     if rule.message_program is None:
         return ""
     try:
-        text = rule.message_program.evaluate(data, budget)
+        message = rule.message_program.evaluate(data, budget)
     except (EvaluationError, CostError):
         return ""
-    return text.strip() if isinstance(text, str) and "\n" not in text and len(text) <= MAX_MESSAGE else ""
+    return message.strip() if isinstance(message, str) and "\n" not in message and len(message) <= MAX_MESSAGE else ""

@@ -61,7 +61,7 @@ _GO_TYPES = {
 }  # fmt: skip
 LIGHT_PATTERN = 32
 """A regular expression with this many instructions is matched as fast as JSON is decoded."""
-# As in Kubernetes, rules are not evaluated if there are errors of these types.
+# As in Kubernetes, CEL rules are not evaluated if there are errors of these types.
 _BLOCKING = (
     "FieldValueNotSupported",
     "FieldValueRequired",
@@ -73,12 +73,15 @@ _UNCHECKED = "some validation rules were not checked because the object was inva
 
 
 def declare_custom(crd: Object) -> list[Resource]:
-    """The resources of the served versions, the preferred one first. The CRD must be valid and have acceptedNames."""
+    """Returns the resources of the served versions, the preferred one first.
+
+    The CRD must be valid and have acceptedNames.
+    """
     spec, names = crd["spec"], crd["status"]["acceptedNames"]
     group, plural = spec["group"], names["plural"]
     versions = sorted(spec["versions"], key=lambda version: version_order(version["name"]))
     storage = next(version["name"] for version in versions if version.get("storage"))
-    facts: dict[str, Any] = {
+    common: dict[str, Any] = {
         "group": group,
         "plural": plural,
         "singular": names.get("singular", ""),
@@ -93,22 +96,22 @@ def declare_custom(crd: Object) -> list[Resource]:
         "unconditional_update": False,
         "is_custom": True,
     }
-    hub = Resource(version=storage, schema_name=f"{group}.{storage}.{names['kind']}", **facts)
+    hub = Resource(version=storage, schema_name=f"{group}.{storage}.{names['kind']}", **common)
     conversion = spec.get("conversion") or {}
-    facts["conversion"] = conversion.get("webhook") if conversion.get("strategy") == "Webhook" else None
-    return [_declare_version(spec, version, hub, facts) for version in versions if version.get("served")]
+    common["conversion"] = conversion.get("webhook") if conversion.get("strategy") == "Webhook" else None
+    return [_declare_version(spec, version, hub, common) for version in versions if version.get("served")]
 
 
 def as_terminating(resources: list[Resource]) -> list[Resource]:
-    """The same resources for a terminating CRD: they reject creates. They keep their hub, so watches continue."""
+    """Returns the resources for a terminating CRD, which reject creates. They keep their hub, so watches continue."""
     return [replace(resource, is_terminating=True) for resource in resources]
 
 
-def _declare_version(spec: Object, version: Object, hub: Resource, facts: dict[str, Any]) -> Resource:
+def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[str, Any]) -> Resource:
     name = version["name"]
     sub = version.get("subresources") or {}
     rules = VersionRules(
-        version, hub, bool(facts["namespaced"]), "status" in sub, needs_webhook=facts["conversion"] is not None
+        version, hub, bool(common["namespaced"]), "status" in sub, needs_webhook=common["conversion"] is not None
     )
     subresources = []
     if "status" in sub:
@@ -138,7 +141,7 @@ def _declare_version(spec: Object, version: Object, hub: Resource, facts: dict[s
         own_type=lambda: rules.type,
         openapi_schema=rules.source,
         hub=HubConversion(hub, rules.to_hub, rules.from_hub, has_own_rules=True),
-        **facts,
+        **common,
     )
 
 
@@ -164,13 +167,13 @@ class VersionRules:
     @cached_property
     def type(self) -> Type:
         schema = self.schema
-        made = build_type(schema, self._kind, object_meta())
-        made.decode = lambda obj: decode_custom(obj, schema)
-        return made
+        type_ = build_type(schema, self._kind, object_meta())
+        type_.decode = lambda obj: decode_custom(obj, schema)
+        return type_
 
     @cached_property
     def expressions(self) -> Any:
-        """The CEL rules; None if there are none. The compiler is imported here, because most CRDs have none."""
+        """The compiled CEL rules, or None. The compiler is imported lazily, because most CRDs have no rules."""
         if not has_rules(self.schema):
             return None
         from apiserver.objects.kinds.custom.expressions import compile_rules
@@ -213,15 +216,15 @@ class VersionRules:
 
     def generation_changed(self, obj: Object, old: Object) -> bool:
         ignored = ("apiVersion", "kind", "metadata", *(("status",) if self._has_status else ()))
-        new, known = ({key: value for key, value in each.items() if key not in ignored} for each in (obj, old))
-        return not same(new, known)
+        new, previous = ({key: value for key, value in each.items() if key not in ignored} for each in (obj, old))
+        return not same(new, previous)
 
     @cached_property
     def _weight(self) -> int:
         return 1 + pattern_size(self.schema) // LIGHT_PATTERN
 
     def effort(self, obj: Object) -> int:
-        """See `Resource.effort`."""
+        """Estimates the cost of validating the object, as `Resource.effort` requires."""
         size = len(encode(obj)) * self._weight
         return size if self.expressions is None or self.expressions.is_quick else max(size, LARGE_BYTES + 1)
 
@@ -231,8 +234,8 @@ class VersionRules:
         if old is not None:
             causes += validate_metadata_update(obj["metadata"], old["metadata"])
         if has_embedded(self.schema):
-            known = [] if old is None else validate_embedded(old, self.schema)
-            causes += [cause for cause in validate_embedded(obj, self.schema) if cause not in known]
+            previous = [] if old is None else validate_embedded(old, self.schema)
+            causes += [cause for cause in validate_embedded(obj, self.schema) if cause not in previous]
         causes += find_causes(obj, self.schema) if old is None else find_causes_of_change(obj, old, self.schema)
         if old is None or not any(find_duplicates(old, self.schema)):
             causes += find_duplicates(obj, self.schema)
@@ -273,7 +276,7 @@ def _scale_paths(scale: Object | None) -> ScalePaths | None:
         scale["specReplicasPath"].lstrip("."),
         scale["statusReplicasPath"].lstrip("."),
         (scale.get("labelSelectorPath") or "").lstrip("."),
-        selector_is_text=True,
+        selector_is_string=True,
     )
 
 
@@ -283,13 +286,13 @@ def _deprecation(spec: Object, version: Object, kind: str) -> str:
     if version.get("deprecationWarning"):
         return str(version["deprecationWarning"])
     group, name = spec["group"], version["name"]
-    text = f"{group}/{name} {kind} is deprecated"
+    warning = f"{group}/{name} {kind} is deprecated"
     newer = [
         other["name"]
         for other in spec["versions"]
         if other.get("served") and not other.get("deprecated") and version_order(other["name"]) < version_order(name)
     ]
-    return f"{text}; use {group}/{min(newer, key=version_order)} {kind}" if newer else text
+    return f"{warning}; use {group}/{min(newer, key=version_order)} {kind}" if newer else warning
 
 
 def _field_labels(fields: list[Object], rules: VersionRules) -> dict[str, Callable[[Object], str]]:
@@ -302,7 +305,10 @@ def _field_labels(fields: list[Object], rules: VersionRules) -> dict[str, Callab
 
 
 def _label(path: tuple[str, ...], rules: VersionRules) -> Callable[[Object], str]:
-    """Reads a field as a string for field selectors. Stored objects may lack defaults that were added to the schema later."""
+    """Returns a function that reads a field as a string, for field selectors.
+
+    It falls back to the schema's default, because stored objects may predate that default.
+    """
 
     def read(obj: Object) -> str:
         value = find_field(obj, path)

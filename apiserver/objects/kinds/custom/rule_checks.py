@@ -24,7 +24,7 @@ MAX_COST = 10_000_000
 """The cost limit of one rule, over all values that one object can have."""
 MAX_SCHEMA_COST = 100_000_000
 """The cost limit of all rules of a schema."""
-_NAMED = 4
+_MAX_REPORTED = 4
 """How many of the most expensive rules are reported when the total cost exceeds the limit."""
 
 _ADVICE = (
@@ -34,13 +34,17 @@ _ADVICE = (
 
 
 class _Location(NamedTuple):
-    """A location in the schema. number: the maximum cardinality there; None: limited only by the request size.
+    """A location in the schema.
 
-    is_correlatable: whether the old value for a value can be found. is_whole: whether it is the schema of a whole resource.
+    Attributes:
+        path: The field path of the schema, for errors.
+        cardinality: The maximum number of values at this location; None if only the request size limits it.
+        is_correlatable: Whether a value can be matched with its old value.
+        is_whole: Whether the location is a resource root.
     """
 
     path: str
-    number: int | None = 1
+    cardinality: int | None = 1
     is_correlatable: bool = True
     is_whole: bool = False
 
@@ -53,36 +57,38 @@ def check_expressions(schema: Schema, path: str) -> list[Cause]:
     if total > MAX_SCHEMA_COST:
         why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
         costs.sort(key=lambda each: -each[0])
-        causes += [forbidden(where, why) for _, where in costs[:_NAMED]]
+        causes += [forbidden(where, why) for _, where in costs[:_MAX_REPORTED]]
         what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema"
         causes.append(forbidden(path, _too_expensive(what, total, MAX_SCHEMA_COST)))
     return causes
 
 
-def _check(schema: Schema, place: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
-    """Appends (cost, path) of each rule to `costs`."""
+def _check(schema: Schema, location: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
+    """Checks the rules of a schema recursively. Appends (cost, path) of each rule to `costs`."""
     if not has_rules(schema):
         return []
     causes: list[Cause] = []
-    path = place.path
+    path = location.path
     for index, rule in enumerate(schema.rules):
         where = at(child(path, "x-kubernetes-validations"), index)
-        causes += _check_rule(rule, schema, place._replace(path=where), costs)
+        causes += _check_rule(rule, schema, location._replace(path=where), costs)
     for name, inner in schema.properties.items():
-        below = place._replace(path=at(child(path, "properties"), name), is_whole=False)
+        below = location._replace(path=at(child(path, "properties"), name), is_whole=False)
         causes += _check(inner, below, costs)
-    number = _multiply(place.number, schema.max_properties if schema.additional is not None else schema.max_items)
+    cardinality = _multiply(
+        location.cardinality, schema.max_properties if schema.additional is not None else schema.max_items
+    )
     if schema.additional is not None:
-        below = place._replace(path=child(path, "additionalProperties"), is_whole=False, number=number)
+        below = location._replace(path=child(path, "additionalProperties"), is_whole=False, cardinality=cardinality)
         causes += _check(schema.additional, below, costs)
     if schema.items is not None:
-        by_key = place.is_correlatable and schema.list_type == "map"
-        causes += _check(schema.items, _Location(child(path, "items"), number, by_key), costs)
+        by_key = location.is_correlatable and schema.list_type == "map"
+        causes += _check(schema.items, _Location(child(path, "items"), cardinality, by_key), costs)
     return causes
 
 
-def _multiply(number: int | None, more: int | None) -> int | None:
-    return None if number is None or more is None else number * more
+def _multiply(cardinality: int | None, factor: int | None) -> int | None:
+    return None if cardinality is None or factor is None else cardinality * factor
 
 
 _GO_FIELDS = {
@@ -90,27 +96,27 @@ _GO_FIELDS = {
 }  # fmt: skip
 
 
-def _check_rule(source: Object, schema: Schema, place: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
-    text, path = source.get("rule") or "", place.path
-    if not text.strip():
+def _check_rule(source: Object, schema: Schema, location: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
+    rule, path = source.get("rule") or "", location.path
+    if not rule.strip():
         return []
-    causes, itself = [], type_of(schema, is_whole=place.is_whole)
+    causes, self_type = [], type_of(schema, is_whole=location.is_whole)
     where = child(path, "rule")
-    problem, cost = _examine(text, itself, source, wanted="bool")
+    problem, cost = _compile_and_estimate(rule, self_type, source, wanted="bool")
     if problem:
         causes.append(invalid(where, as_go_struct(source, **_GO_FIELDS), problem))
-    elif uses_old_self(text) and not place.is_correlatable:
+    elif uses_old_self(rule) and not location.is_correlatable:
         why = "oldSelf cannot be used on the uncorrelatable portion of the schema within an atomic list"
-        causes.append(invalid(where, text, why))
-    elif source.get("optionalOldSelf") is not None and not uses_old_self(text):
+        causes.append(invalid(where, rule, why))
+    elif source.get("optionalOldSelf") is not None and not uses_old_self(rule):
         why = "may not be set if oldSelf is not used in rule"
         causes.append(invalid(child(path, "optionalOldSelf"), source["optionalOldSelf"], why))
-    cost *= MAX_REQUEST_BYTES // (min_json_bytes(schema) + 1) if place.number is None else place.number
+    cost *= MAX_REQUEST_BYTES // (min_json_bytes(schema) + 1) if location.cardinality is None else location.cardinality
     causes += _check_cost("estimated rule cost", where, cost, costs)
     expression = source.get("messageExpression") or ""
     if expression.strip():
         where = child(path, "messageExpression")
-        problem, cost = _examine(expression, itself, source, wanted="string")
+        problem, cost = _compile_and_estimate(expression, self_type, source, wanted="string")
         if problem:
             causes.append(invalid(where, as_go_struct(source, **_GO_FIELDS), problem))
         causes += _check_cost("estimated messageExpression cost", where, cost, costs)
@@ -125,16 +131,16 @@ def _check_rule(source: Object, schema: Schema, place: _Location, costs: list[tu
     return causes
 
 
-def _examine(text: str, itself: CelType, source: Object, *, wanted: str) -> tuple[str, float]:
+def _compile_and_estimate(rule: str, self_type: CelType, source: Object, *, wanted: str) -> tuple[str, float]:
     """Returns the error of an expression or "", and its worst-case cost for one value."""
-    if len(text) > MAX_RULE:
+    if len(rule) > MAX_RULE:
         return f"may not be longer than {MAX_RULE} characters", 0
     try:
-        node = check_types(text, rule_types(itself, is_optional=bool(source.get("optionalOldSelf"))))
+        node = check_types(rule, rule_types(self_type, is_optional=bool(source.get("optionalOldSelf"))))
     except CompileError as error:
         return f"compilation failed: {error}", 0
     problem = "" if node.type.name in (wanted, "dyn") else f"cel expression must evaluate to a {wanted}"
-    return problem, estimate_cost(node, itself)
+    return problem, estimate_cost(node, self_type)
 
 
 def _check_cost(what: str, path: str, cost: float, costs: list[tuple[float, str]]) -> list[Cause]:

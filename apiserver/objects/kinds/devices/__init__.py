@@ -1,1 +1,4 @@
-"""resource.k8s.io/v1: the kinds of Dynamic Resource Allocation (DRA)."""
+"""resource.k8s.io/v1: the kinds of Dynamic Resource Allocation (DRA).
+
+Upstream: pkg/apis/resource.
+"""

@@ -54,7 +54,7 @@ def default_claim(spec: Object) -> None:
 
 
 def claim_effort(spec: Object) -> int:
-    """See `Resource.effort`."""
+    """Estimates the cost of compiling the claim's selectors, for `Resource.effort`."""
     return COMPILE_WEIGHT * selectors_size(_device_requests(spec))
 
 
@@ -68,14 +68,14 @@ def request_names(spec: Object) -> RequestNames:
 def validate_claim(spec: Object, path: str) -> list[Cause]:
     devices, where, names = spec.get("devices") or {}, f"{path}.devices", request_names(spec)
 
-    def constraint(item: Object, place: str) -> Causes:
-        yield from references(item.get("requests"), f"{place}.requests", names)
+    def constraint(item: Object, location: str) -> Causes:
+        yield from references(item.get("requests"), f"{location}.requests", names)
         for field in ("matchAttribute", "distinctAttribute"):
             if item.get(field) is not None:
-                yield from full_name(item[field], f"{place}.{field}")
+                yield from full_name(item[field], f"{location}.{field}")
                 return
         why = 'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set'
-        yield missing(place, why)
+        yield missing(location, why)
 
     if selectors_size(_device_requests(spec)) > MAX_SELECTORS_CHARS:
         return [too_long(f"{where}.requests", MAX_SELECTORS_CHARS)]
@@ -87,8 +87,8 @@ def validate_claim(spec: Object, path: str) -> list[Cause]:
 def configurations(items: list[Object] | None, path: str, names: RequestNames, limit: int) -> list[Cause]:
     """Validates device configurations, which may refer to requests."""
 
-    def check(item: Object, place: str) -> list[Cause]:
-        return references(item.get("requests"), f"{place}.requests", names) + configuration(item, place)
+    def check(item: Object, location: str) -> list[Cause]:
+        return references(item.get("requests"), f"{location}.requests", names) + configuration(item, location)
 
     return bounded(items, path, limit, check)
 
@@ -100,10 +100,10 @@ def references(items: list[str] | None, path: str, names: RequestNames) -> list[
 
 def reference(name: str, path: str, names: RequestNames) -> list[Cause]:
     """Validates the name of a request, or of a request and a subrequest: "gpu/large"."""
-    request, *alternatives = parts = name.split("/")
-    if len(parts) > 2:
+    request, *alternatives = segments = name.split("/")
+    if len(segments) > 2:
         return [invalid(path, name, _NO_REQUEST)]
-    causes = [cause for part in parts for cause in dns_label(part, path)]
+    causes = [cause for segment in segments for cause in dns_label(segment, path)]
     if not names.get(request, set()).issuperset(alternatives) or request not in names:
         causes.append(invalid(path, name, _NO_REQUEST))
     return causes
@@ -146,5 +146,5 @@ def _device_request(device_request: Object, path: str) -> list[Cause]:
     return causes + capacity_names((device_request.get("capacity") or {}).get("requests"), f"{path}.capacity.requests")
 
 
-def capacity_names(amounts: Object | None, path: str) -> list[Cause]:
-    return [cause for name in amounts or () for cause in qualified_name(name, path)]
+def capacity_names(quantities: Object | None, path: str) -> list[Cause]:
+    return [cause for name in quantities or () for cause in qualified_name(name, path)]

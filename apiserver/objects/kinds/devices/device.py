@@ -1,7 +1,7 @@
 """Validates the devices of a ResourceSlice: attributes, capacities, taints and consumed counters.
 
 A device that allows multiple allocations has consumable capacities, of which each ResourceClaim takes a share. A
-request policy says which shares are valid.
+request policy defines which shares are valid.
 
 Upstream: pkg/apis/resource/validation.
 """
@@ -103,21 +103,21 @@ def _request_policy(policy: Object, capacity: Decimal, shown: str, path: str) ->
 
 
 def _values(values: Any, default: str, capacity: Decimal, shown: str, path: str) -> list[Cause]:
-    amounts = [parse_quantity(value) for value in values]
+    quantities = [parse_quantity(value) for value in values]
     causes = [
         invalid(f"{path}[{index}]", values[index], "values must be sorted in ascending order")
         for index in range(1, len(values))
-        if amounts[index - 1] > amounts[index]
+        if quantities[index - 1] > quantities[index]
     ]
     if len(values) > MAX_VALUES:
         causes.append(too_many(path, len(values), MAX_VALUES))
     else:
-        for index, amount in enumerate(amounts):
-            if amount > capacity:
+        for index, quantity in enumerate(quantities):
+            if quantity > capacity:
                 why = f"option is larger than capacity value: {shown}"
                 causes.append(invalid(f"{path}[{index}]", values[index], why))
-        causes += all_different((format(amount.normalize(), "f") for amount in amounts), path)
-    if parse_quantity(default) not in amounts[:MAX_VALUES]:
+        causes += all_different((format(quantity.normalize(), "f") for quantity in quantities), path)
+    if parse_quantity(default) not in quantities[:MAX_VALUES]:
         causes.append(invalid(path, default, _NOT_VALID))
     return causes
 
@@ -125,47 +125,53 @@ def _values(values: Any, default: str, capacity: Decimal, shown: str, path: str)
 def _range(limits: Object, default: str, capacity: Decimal, shown: str, path: str) -> list[Cause]:
     if limits.get("min") is None:
         return [missing(f"{path}.min", "required when validRange is defined")]
-    texts = {"default": default} | {
+    strings = {"default": default} | {
         name: limits[name] for name in ("min", "max", "step") if limits.get(name) is not None
     }
-    amounts = {name: parse_quantity(text) for name, text in texts.items()}
-    least, most, step = amounts["min"], amounts.get("max"), amounts.get("step")
-    wrong = [
-        ("min", "min", least > capacity, f"min is larger than capacity value: {shown}"),
-        ("default", "default", amounts["default"] < least, f"default is less than min: {texts['min']}"),
+    quantities = {name: parse_quantity(string) for name, string in strings.items()}
+    minimum, maximum, step = quantities["min"], quantities.get("max"), quantities.get("step")
+    checks = [
+        ("min", "min", minimum > capacity, f"min is larger than capacity value: {shown}"),
+        ("default", "default", quantities["default"] < minimum, f"default is less than min: {strings['min']}"),
     ]
-    if most is not None:
-        wrong += [
-            ("max", "min", least > most, f"min is larger than max: {texts['max']}"),
-            ("max", "max", most > capacity, f"max is larger than capacity value: {shown}"),
-            ("default", "default", amounts["default"] > most, f"default is more than max: {texts['max']}"),
+    if maximum is not None:
+        checks += [
+            ("max", "min", minimum > maximum, f"min is larger than max: {strings['max']}"),
+            ("max", "max", maximum > capacity, f"max is larger than capacity value: {shown}"),
+            ("default", "default", quantities["default"] > maximum, f"default is more than max: {strings['max']}"),
         ]
-    causes = [invalid(f"{path}.{field}", texts[name], why) for field, name, is_wrong, why in wrong if is_wrong]
-    if any(amount % 1 for amount in amounts.values()):
+    causes = [invalid(f"{path}.{field}", strings[name], why) for field, name, is_invalid, why in checks if is_invalid]
+    if any(quantity % 1 for quantity in quantities.values()):
         why = "value cannot be represented as a milli value"
         too_fine = [
-            invalid(f"{path}.{name}", texts[name], why) for name, amount in amounts.items() if amount * 1000 % 1
+            invalid(f"{path}.{name}", strings[name], why)
+            for name, quantity in quantities.items()
+            if quantity * 1000 % 1
         ]
         if too_fine:
             return causes + too_fine
-    return causes if step is None else causes + _step(amounts, texts, capacity, shown, path)
+    return causes if step is None else causes + _step(quantities, strings, capacity, shown, path)
 
 
-def _step(amounts: dict[str, Decimal], texts: dict[str, str], capacity: Decimal, shown: str, path: str) -> list[Cause]:
-    """The default and the maximum must be the minimum plus a whole number of steps."""
-    least, step = amounts["min"], amounts["step"]
+def _step(
+    quantities: dict[str, Decimal], strings: dict[str, str], capacity: Decimal, shown: str, path: str
+) -> list[Cause]:
+    """Validates the step of a range. The default and the maximum must be the minimum plus a whole number of steps."""
+    minimum, step = quantities["min"], quantities["step"]
     if step <= 0:
-        return [invalid(f"{path}.step", texts["step"], POSITIVE)]
+        return [invalid(f"{path}.step", strings["step"], POSITIVE)]
     causes: list[Cause] = []
-    if least + step > capacity:
-        why = f"one step {format_quantity(least + step)} is larger than capacity value: {shown}"
-        causes.append(invalid(f"{path}.step", texts["step"], why))
-    negative = [invalid(f"{path}.{name}", texts[name], NOT_NEGATIVE) for name, amount in amounts.items() if amount < 0]
+    if minimum + step > capacity:
+        why = f"one step {format_quantity(minimum + step)} is larger than capacity value: {shown}"
+        causes.append(invalid(f"{path}.step", strings["step"], why))
+    negative = [
+        invalid(f"{path}.{name}", strings[name], NOT_NEGATIVE) for name, quantity in quantities.items() if quantity < 0
+    ]
     if negative:
         return causes + negative
-    why = f"value is not a multiple of a given step ({texts['step']}) from ({texts['min']})"
+    why = f"value is not a multiple of a given step ({strings['step']}) from ({strings['min']})"
     return causes + [
-        invalid(f"{path}.step", texts[name], why)
+        invalid(f"{path}.step", strings[name], why)
         for name in ("default", "max")
-        if name in amounts and (amounts[name] - least) % step
+        if name in quantities and (quantities[name] - minimum) % step
     ]

@@ -38,7 +38,7 @@ def _validate_status(rule: Object, old: Object) -> Causes:
 
 
 def _stamp(rule: Object, old: Object | None, now: str) -> None:
-    """Sets the time of the last change of the effect, unless the client has set it."""
+    """Sets timeAdded when the taint's effect changes, unless the client has set it."""
     added, before = rule["spec"]["taint"], nested(nested(old or {}, "spec"), "taint")
     is_changed = added.get("effect") != before.get("effect")
     if "timeAdded" not in added or (is_changed and added["timeAdded"] == before.get("timeAdded")):

@@ -66,9 +66,9 @@ def _default(claim: Object) -> None:
 
 
 def device_id(device: Object) -> str:
-    """Identifies an allocated device, or the share of it that was allocated: "DRIVER/POOL/DEVICE[/SHARE]"."""
-    parts = [device.get(field, "") for field in ("driver", "pool", "device")]
-    return "/".join([*parts, device["shareID"]] if device.get("shareID") else parts)
+    """Returns the ID of an allocated device or of a share of it: "DRIVER/POOL/DEVICE[/SHARE]"."""
+    segments = [device.get(field, "") for field in ("driver", "pool", "device")]
+    return "/".join([*segments, device["shareID"]] if device.get("shareID") else segments)
 
 
 def _prepare_status_update(claim: Object, old: Object) -> None:
@@ -89,7 +89,7 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     status, before = nested(claim, "status"), nested(old, "status")
     allocation, reserved = status.get("allocation"), status.get("reservedFor") or []
     path = "status.reservedFor"
-    causes = bounded(reserved, path, MAX_RESERVATIONS, _user, lambda user: user.get("uid", ""))
+    causes = bounded(reserved, path, MAX_RESERVATIONS, _consumer, lambda consumer: consumer.get("uid", ""))
     allocated = set(map(device_id, claim_devices(claim)))
     devices = status.get("devices")
     causes += each(devices, "status.devices", lambda device, where: _device_status(device, where, allocated))
@@ -97,7 +97,7 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     if reserved and allocation is None:
         causes.append(forbidden(path, "may not be specified when `allocated` is not set"))
     elif claim["metadata"].get("deletionTimestamp") and any(
-        user not in (before.get("reservedFor") or ()) for user in reserved
+        consumer not in (before.get("reservedFor") or ()) for consumer in reserved
     ):
         why = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set"
         causes.append(forbidden(path, why))
@@ -108,23 +108,23 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     return causes + _allocation(allocation, "status.allocation", request_names(nested(claim, "spec")))
 
 
-def _user(user: Object, path: str) -> list[Cause]:
-    return [missing(f"{path}.{field}") for field in ("resource", "name", "uid") if not user.get(field)]
+def _consumer(consumer: Object, path: str) -> list[Cause]:
+    return [missing(f"{path}.{field}") for field in ("resource", "name", "uid") if not consumer.get(field)]
 
 
 def _allocation(allocation: Object, path: str, names: RequestNames) -> list[Cause]:
     devices = nested(allocation, "devices")
 
-    def result(item: Object, place: str) -> Causes:
-        yield from reference(item.get("request", ""), f"{place}.request", names)
-        yield from _device_names(item, place)
-        yield from binding_conditions(item, place)
-        yield from each(item.get("tolerations"), f"{place}.tolerations", toleration)
-        yield from _share(item, place)
-        yield from capacity_names(item.get("consumedCapacity"), f"{place}.consumedCapacity")
+    def result(item: Object, location: str) -> Causes:
+        yield from reference(item.get("request", ""), f"{location}.request", names)
+        yield from _device_names(item, location)
+        yield from binding_conditions(item, location)
+        yield from each(item.get("tolerations"), f"{location}.tolerations", toleration)
+        yield from _share(item, location)
+        yield from capacity_names(item.get("consumedCapacity"), f"{location}.consumedCapacity")
 
     causes = bounded(devices.get("results"), f"{path}.devices.results", MAX_RESULTS, result)
-    where = f"{path}.devices.config"  # of the classes and of the claim
+    where = f"{path}.devices.config"  # from the DeviceClasses and from the ResourceClaim
     for index, config in enumerate(devices.get("config") or ()):
         causes += choice(config.get("source"), f"{where}[{index}].source", ("FromClaim", "FromClass"))
     causes += configurations(devices.get("config"), where, names, 2 * MAX_CONFIGURATIONS)
@@ -175,13 +175,13 @@ def _network(data: Object, path: str) -> list[Cause]:
     return causes + bounded(data.get("ips"), f"{path}.ips", MAX_IPS, _interface_address, lambda address: address)
 
 
-def _interface_address(text: str, path: str) -> list[Cause]:
+def _interface_address(value: str, path: str) -> list[Cause]:
     """Validates an IP address with a prefix length: 10.9.8.7/24."""
     try:
-        address = parse_cidr(text)
+        address = parse_cidr(value)
     except ValueError:
-        return [invalid(path, text, "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)")]
-    return [] if text == str(address) else [invalid(path, text, f'must be in canonical form ("{address}")')]
+        return [invalid(path, value, "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)")]
+    return [] if value == str(address) else [invalid(path, value, f'must be in canonical form ("{address}")')]
 
 
 # Table ----------------------------------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
-"""ResourceSlice (resource.k8s.io/v1): some of the devices of a pool, published by a driver.
+"""ResourceSlice (resource.k8s.io/v1): a subset of the devices of a pool, published by a driver.
 
-A slice has either devices or the counters that devices of the pool share. It says which nodes can use the devices; with
-`perDeviceNodeSelection`, each device says it.
+A slice has either devices or the counters that devices of the pool share. It selects the nodes that can use the
+devices; with `perDeviceNodeSelection`, each device selects its own.
 
 Upstream: pkg/apis/resource/validation, pkg/registry/resource/resourceslice.
 """
@@ -41,8 +41,8 @@ def _default(resource_slice: Object) -> None:
     for device in spec.get("devices") or ():
         holders += [(device, "capacity"), *((used, "counters") for used in device.get("consumesCounters") or ())]
     for holder, field in holders:
-        for amount in nested(holder, field).values():
-            amount.setdefault("value", "0")
+        for entry in nested(holder, field).values():
+            entry.setdefault("value", "0")
 
 
 def _validate(resource_slice: Object) -> list[Cause]:
@@ -82,8 +82,11 @@ def _counter_set(counter_set: Object, path: str) -> list[Cause]:
     return causes + counters(counter_set.get("counters"), f"{path}.counters")
 
 
-def _nodes(holder: Object, path: str, fields: tuple[str, ...], none: str, many: str) -> Causes:
-    """Validates the node selection: exactly one of the fields must be set. none, many: the messages otherwise."""
+def _nodes(holder: Object, path: str, fields: tuple[str, ...], none_message: str, many_message: str) -> Causes:
+    """Validates that exactly one of the node selection `fields` is set.
+
+    `none_message` and `many_message` are the errors for no field and for several fields.
+    """
     given: list[str] = []
     for field in fields:
         value, where = holder.get(field), f"{path}.{field}"
@@ -105,19 +108,19 @@ def _nodes(holder: Object, path: str, fields: tuple[str, ...], none: str, many: 
             if len(terms or ()) != 1:
                 yield invalid(f"{where}.nodeSelectorTerms", terms or None, "must have exactly one node selector term")
     if not given:
-        yield missing(path, none)
+        yield missing(path, none_message)
     elif len(given) > 1:
-        yield invalid(path, f"{{{', '.join(given)}}}", many)
+        yield invalid(path, f"{{{', '.join(given)}}}", many_message)
 
 
-def _nodes_of_device(device: Object, path: str, is_chosen_here: bool | None) -> Causes:
-    if is_chosen_here:
+def _nodes_of_device(device: Object, path: str, per_device: bool | None) -> Causes:
+    if per_device:
         return _nodes(device, path, _FIELDS, _ONE_OF_DEVICE, _ONE_OF_DEVICE)
     return [invalid(path, None, _NOT_OF_DEVICE)] if any(device.get(field) is not None for field in _FIELDS) else []
 
 
 def _stamp(resource_slice: Object, old: Object | None, now: str) -> None:
-    """Sets the time of new taints."""
+    """Sets timeAdded on new taints."""
     for device in nested(resource_slice, "spec").get("devices") or ():
         for taint in device.get("taints") or ():
             taint.setdefault("timeAdded", now)

@@ -30,7 +30,7 @@ EFFECTS = ("NoExecute", "NoSchedule", "None")
 _OPERATORS = ("Equal", "Exists")
 
 _IDENTIFIER = re.compile("[A-Za-z_][A-Za-z0-9_]*")
-_IDENTIFIER_TEXT = (
+_IDENTIFIER_MESSAGE = (
     "a valid C identifier must start with alphabetic character or '_', followed by a string of alphanumeric characters or '_' "
     f"(e.g. 'my_name',  or 'MY_NAME',  or 'MyName', regex used for validation is '{_IDENTIFIER.pattern}')"
 )
@@ -43,7 +43,7 @@ def bounded(
     check: Callable[[Any, str], Causes],
     key: Callable[[Any], Hashable] | None = None,
 ) -> list[Cause]:
-    """Validates a list of at most `limit` items. key: returns the value that must be unique among the items."""
+    """Validates a list of at most `limit` items. `key` returns the value that must be unique among the items."""
     if len(items or ()) > limit:
         return [too_many(path, len(items or ()), limit)]
     causes = each(items, path, check)
@@ -66,23 +66,23 @@ def pool_name(name: str, path: str) -> list[Cause]:
     if not name:
         return [missing(path)]
     causes = [too_long(path, MAX_POOL_NAME)] if len(name) > MAX_POOL_NAME else []
-    return causes + [cause for part in name.split("/") for cause in dns_subdomain(part, path)]
+    return causes + [cause for segment in name.split("/") for cause in dns_subdomain(segment, path)]
 
 
 def qualified_name(name: str, path: str) -> list[Cause]:
-    """The name of an attribute or capacity: an identifier, which can follow a domain and a slash."""
-    parts = name.split("/", 2)
-    if len(parts) == 1:
+    """Validates the name of an attribute or capacity: an identifier with an optional domain prefix."""
+    segments = name.split("/", 2)
+    if len(segments) == 1:
         return _identifier(name, path)
-    if len(parts) > 2:
+    if len(segments) > 2:
         return [invalid(path, name, "must not contain more than one slash")]
-    domain, identifier = parts
+    domain, identifier = segments
     causes = csi_driver(domain, path) if domain else [invalid(path, "", "the domain must not be empty")]
     return causes + (_identifier(identifier, path) if identifier else [invalid(path, "", "the name must not be empty")])
 
 
 def full_name(name: str, path: str) -> Causes:
-    """A qualified name with a domain."""
+    """Validates a fully qualified name, which must have a domain prefix."""
     yield from qualified_name(name, path)
     if "/" not in name:
         yield invalid(path, name, "a fully qualified name must be a domain and a name separated by a slash")
@@ -90,7 +90,7 @@ def full_name(name: str, path: str) -> Causes:
 
 def _identifier(name: str, path: str) -> list[Cause]:
     causes = [too_long(path, MAX_IDENTIFIER)] if len(name) > MAX_IDENTIFIER else []
-    return causes if _IDENTIFIER.fullmatch(name) else [*causes, invalid(path, name, _IDENTIFIER_TEXT)]
+    return causes if _IDENTIFIER.fullmatch(name) else [*causes, invalid(path, name, _IDENTIFIER_MESSAGE)]
 
 
 # Selectors and configuration ------------------------------------------------------------------------------------------
@@ -115,7 +115,7 @@ def _selector(selector: Object, path: str) -> list[Cause]:
 
 
 def selectors_size(items: Iterable[Object]) -> int:
-    """The number of characters in all selectors of requests or classes."""
+    """Returns the number of characters in all selectors of requests or classes."""
     chosen = (selector.get("cel") or {} for item in items for selector in item.get("selectors") or ())
     return sum(len(cel.get("expression") or "") for cel in chosen)
 

@@ -1,1 +1,4 @@
-"""discovery.k8s.io/v1: the endpoints of services."""
+"""discovery.k8s.io/v1: EndpointSlice.
+
+Upstream: pkg/apis/discovery.
+"""

@@ -38,26 +38,28 @@ def _default(endpoint_slice: Object) -> None:
 
 
 def _generation_changed(endpoint_slice: Object, old: Object) -> bool:
-    """Labels also count, because they name the service of the slice."""
+    """Returns whether the content or the labels changed. Labels count because they name the slice's Service."""
     labels, before = (each["metadata"].get("labels") for each in (endpoint_slice, old))
     return spec_changed(endpoint_slice, old) or labels != before
 
 
-def is_of_api_server(obj: Object) -> bool:
-    """Whether the object holds the API server's own endpoints. Those may be loopback addresses."""
+def is_api_server_endpoints(obj: Object) -> bool:
+    """Returns whether the object holds the API server's own endpoints, which may be loopback addresses."""
     metadata = obj["metadata"]
     return metadata.get("name") == "kubernetes" and metadata.get("namespace") == "default"
 
 
 def _validate(endpoint_slice: Object) -> list[Cause]:
-    kind, endpoints = endpoint_slice.get("addressType", ""), endpoint_slice.get("endpoints") or []
+    address_type, endpoints = endpoint_slice.get("addressType", ""), endpoint_slice.get("endpoints") or []
     ports = endpoint_slice.get("ports") or []
-    causes = choice(kind, "addressType", _ADDRESS_TYPES)
+    causes = choice(address_type, "addressType", _ADDRESS_TYPES)
     if len(endpoints) > _MAX_ENDPOINTS:
         causes.append(too_many("endpoints", len(endpoints), _MAX_ENDPOINTS))
     else:
         for index, endpoint in enumerate(endpoints):
-            causes += _validate_endpoint(endpoint, f"endpoints[{index}]", kind, is_of_api_server(endpoint_slice))
+            causes += _validate_endpoint(
+                endpoint, f"endpoints[{index}]", address_type, is_api_server_endpoints(endpoint_slice)
+            )
     if len(ports) > _MAX_PORTS:
         return [*causes, too_many("ports", len(ports), _MAX_PORTS)]
     names: set[str] = set()
@@ -71,7 +73,7 @@ def _validate(endpoint_slice: Object) -> list[Cause]:
     return causes
 
 
-def _validate_endpoint(endpoint: Object, path: str, kind: str, is_own: bool) -> Causes:
+def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_server: bool) -> Causes:
     addresses = endpoint.get("addresses") or []
     if not addresses:
         yield missing(f"{path}.addresses", "must contain at least 1 address")
@@ -79,13 +81,13 @@ def _validate_endpoint(endpoint: Object, path: str, kind: str, is_own: bool) -> 
         yield too_many(f"{path}.addresses", len(addresses), _MAX_ADDRESSES)
     for index, address in enumerate(addresses):
         where = f"{path}.addresses[{index}]"
-        if kind == "FQDN":
+        if address_type == "FQDN":
             yield from dns_subdomain(address, where)
             continue
-        wrong = ip(address, where, special=is_own, is_canonical=True)
-        if not wrong and kind in ("IPv4", "IPv6") and ("IPv6" if ":" in address else "IPv4") != kind:
-            wrong = [invalid(where, address, f"must be an {kind} address")]
-        yield from wrong
+        errors = ip(address, where, special=is_api_server, is_canonical=True)
+        if not errors and address_type in ("IPv4", "IPv6") and ("IPv6" if ":" in address else "IPv4") != address_type:
+            errors = [invalid(where, address, f"must be an {address_type} address")]
+        yield from errors
     if endpoint.get("nodeName") is not None:
         yield from dns_subdomain(endpoint["nodeName"], f"{path}.nodeName")
     if endpoint.get("hostname") is not None:
@@ -102,11 +104,11 @@ def _validate_endpoint(endpoint: Object, path: str, kind: str, is_own: bool) -> 
             yield from check(name, f"{where}[{index}].name")
 
 
-def _ports_text(ports: list[Object]) -> str:
+def _format_ports(ports: list[Object]) -> str:
     return shortened([str(port["port"]) if port.get("port") is not None else "*" for port in ports], UNSET)
 
 
-def _addresses_text(endpoints: list[Object]) -> str:
+def _format_addresses(endpoints: list[Object]) -> str:
     return shortened([address for endpoint in endpoints for address in endpoint.get("addresses") or ()], UNSET)
 
 
@@ -115,8 +117,8 @@ RESOURCE = declare(
     table=table_of(
         NAME,
         column("AddressType", "addressType"),
-        column("Ports", "ports", show=_ports_text),
-        column("Endpoints", "endpoints", show=_addresses_text),
+        column("Ports", "ports", show=_format_ports),
+        column("Endpoints", "endpoints", show=_format_addresses),
         AGE,
     ),
     tracks_generation=True,

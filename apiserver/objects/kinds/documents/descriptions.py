@@ -2,6 +2,8 @@
 
 schemas.json has no descriptions. If the package is installed (the extra `explain`), they come from its schemas for the
 nearest version of Kubernetes. Otherwise there are only those of metadata, which all kinds have.
+
+Upstream: the types_swagger_doc_generated.go files of k8s.io/api.
 """
 
 from __future__ import annotations
@@ -19,21 +21,21 @@ _METADATA = {
     "": "ObjectMeta is the metadata of an object: its name, its labels, and what the server records about it.",
     "annotations": "Annotations are strings for tools and people. They cannot be used to select objects.",
     "creationTimestamp": "CreationTimestamp is a timestamp of the server: when it created the object. Read-only.",
-    "deletionGracePeriodSeconds": "Seconds that the object has to end, from the request to delete it. Read-only.",
+    "deletionGracePeriodSeconds": "Seconds that the object has to terminate after the delete request. Read-only.",
     "deletionTimestamp": "DeletionTimestamp is the time at which the object will be deleted. Read-only.",
     "finalizers": "Finalizers delay the deletion: the object stays until each owner of one has removed it.",
-    "generateName": "GenerateName is the beginning of a unique name that the server makes if there is no name.",
+    "generateName": "GenerateName is the prefix of a unique name that the server generates if there is no name.",
     "generation": "Generation is a number that increases when the desired state changes. Read-only.",
     "labels": "Labels are keys and values by which objects are selected.",
     "managedFields": "ManagedFields record which client manages which fields, for server-side apply.",
     "name": "Name is unique among the objects of a kind in a namespace. It cannot be changed.",
-    "namespace": "Namespace is the space in which the name is unique. Some kinds of objects have none.",
+    "namespace": "Namespace is the scope in which the name is unique. Some kinds of objects have none.",
     "ownerReferences": "OwnerReferences are the objects on which this one depends. It is deleted when all of them are.",
     "resourceVersion": "ResourceVersion changes with every write. Clients use it to detect changes. Read-only.",
     "selfLink": "SelfLink is no longer set by servers.",
     "uid": "UID is unique among all objects that have ever existed. Read-only.",
 }
-"""The fields of ObjectMeta; "" for the type itself."""
+"""The descriptions of ObjectMeta's fields. The key "" stands for the type itself."""
 
 
 @lru_cache(maxsize=1)
@@ -59,11 +61,11 @@ def are_installed() -> bool:
 
 
 def describe(definition: str, field: str = "") -> str:
-    """The description of a type (by its name in OpenAPI) or of one of its fields; "" if there is none."""
+    """Returns the description of a type, given its OpenAPI name, or of one of its fields; "" if there is none."""
     found = _definitions().get(definition)
     if found is None:
         return _METADATA.get(field, "") if definition == openapi_name("meta.v1.ObjectMeta") else ""
     if field:
         found = found.get("properties", {}).get(field, {})
-    text: str = found.get("description", "")
-    return text
+    description: str = found.get("description", "")
+    return description

@@ -26,7 +26,7 @@ AGGREGATED_MEDIA_TYPE = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroup
 
 
 def api_versions(catalog: Catalog, server_address: str) -> Document:
-    """`/api`. server_address: "host:port" of this server for clients of all networks."""
+    """Returns the APIVersions at `/api`. `server_address` is this server's "host:port" for clients of all networks."""
     versions = dict(catalog.groups()).get("", ())
     return {
         "kind": "APIVersions",
@@ -36,13 +36,13 @@ def api_versions(catalog: Catalog, server_address: str) -> Document:
 
 
 def api_group_list(catalog: Catalog) -> Document:
-    """The APIGroupList at `/apis`."""
+    """Returns the APIGroupList at `/apis`."""
     groups = [_group(group, versions) for group, versions in catalog.groups() if group]
     return {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}
 
 
 def find_api_group(catalog: Catalog, group: str) -> Document | None:
-    """The APIGroup at `/apis/GROUP`, or None if the group is not served."""
+    """Returns the APIGroup at `/apis/GROUP`, or None if the group is not served."""
     versions = dict(catalog.groups()).get(group)
     if not group or versions is None:
         return None
@@ -50,7 +50,7 @@ def find_api_group(catalog: Catalog, group: str) -> Document | None:
 
 
 def find_api_resource_list(catalog: Catalog, group: str, version: str) -> Document | None:
-    """The APIResourceList at `/api/v1` or `/apis/GROUP/VERSION`, or None if it is not served."""
+    """Returns the APIResourceList at `/api/v1` or `/apis/GROUP/VERSION`, or None if it is not served."""
     listed = _entries(catalog, group, version)
     if not listed:
         return None
@@ -59,7 +59,7 @@ def find_api_resource_list(catalog: Catalog, group: str, version: str) -> Docume
 
 
 def aggregated_discovery(catalog: Catalog, *, core: bool) -> Document:
-    """`/api` (core) or `/apis` (all other groups) as an APIGroupDiscoveryList."""
+    """Returns the APIGroupDiscoveryList at `/api` if `core` is true, or else the one at `/apis`."""
     groups = [(group, versions) for group, versions in catalog.groups() if (group == "") is core]
     return {
         "kind": "APIGroupDiscoveryList",
@@ -75,7 +75,10 @@ def _group(group: str, versions: tuple[str, ...]) -> Document:
 
 
 def _verbs(resource: Resource) -> list[str]:
-    """Resources of a terminating CRD do not list patch and update, but still allow them, to remove finalizers."""
+    """Returns the verbs to advertise.
+
+    Resources of a terminating CRD do not list patch and update, but still allow them, to remove finalizers.
+    """
     return [verb for verb in resource.verbs if not (resource.is_terminating and verb in ("create", "patch", "update"))]
 
 
@@ -111,10 +114,10 @@ def _entries_of(resource: Resource) -> list[Document]:
 
 
 def _storage_version_hash(resource: Resource) -> str:
-    """The hash of the version in which the objects are stored. It is the same for all served versions."""
+    """Returns the hash of the storage version. It is the same for all served versions."""
     stored = resource.stored
-    text = f"{stored.group}/{stored.version}/{stored.kind}"
-    return b64encode(sha256(text.encode()).digest()[:8]).decode()
+    gvk = f"{stored.group}/{stored.version}/{stored.kind}"
+    return b64encode(sha256(gvk.encode()).digest()[:8]).decode()
 
 
 def _aggregated_group(catalog: Catalog, group: str, versions: tuple[str, ...]) -> Document:
@@ -130,9 +133,9 @@ def _aggregated_group(catalog: Catalog, group: str, versions: tuple[str, ...]) -
 
 
 def discover(entries: Iterable[Document], group: str = "", version: str = "") -> list[Document]:
-    """The entries of an APIResourceList in the aggregated form: subresources are below their resources.
+    """Converts the entries of an APIResourceList to the aggregated form, which nests subresources in their resources.
 
-    group, version: the defaults for kinds that do not name their own. This server's kinds do not need them.
+    `group` and `version` are the defaults for kinds that do not name their own. This server's kinds do not need them.
     """
     found: dict[str, Document] = {}
     for entry in entries:

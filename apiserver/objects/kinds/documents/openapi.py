@@ -38,8 +38,8 @@ from apiserver.objects.meta import Object, join_api_version
 
 T = TypeVar("T")
 
-_FORM = 4
-"""Increase this when documents change for the same resources, so that their hashes change, too."""
+_FORMAT_VERSION = 4
+"""The format version. Increase it when documents change for the same resources, so that their hashes change too."""
 _ALWAYS = ("meta.v1.DeleteOptions", "meta.v1.Status", "meta.v1.ListMeta", "meta.v1.ObjectMeta")
 
 
@@ -57,11 +57,11 @@ class OpenApiDocument(NamedTuple):
     protobuf: list[bytes]
 
 
-class _ByResources(Generic[T]):
+class _ResourceCache(Generic[T]):
     """A cache of results that were computed from the resources of a group version.
 
-    An entry is dropped when one of its resources is no longer served: a schema may take a megabyte, and CRDs come and
-    go.
+    An entry is evicted when one of its resources is no longer served, because a schema may take a megabyte and CRDs can
+    be deleted.
     """
 
     def __init__(self, compute: Callable[[tuple[Resource, ...]], T]) -> None:
@@ -77,7 +77,7 @@ class _ByResources(Generic[T]):
 
 
 def openapi_index(catalog: Catalog) -> Object:
-    """The index of the v3 documents, served at `/openapi/v3`."""
+    """Returns the index of the v3 documents, served at `/openapi/v3`."""
     paths = {}
     for group, versions in catalog.groups():
         for version in versions:
@@ -88,12 +88,12 @@ def openapi_index(catalog: Catalog) -> Object:
 
 
 def openapi_document(catalog: Catalog, group: str, version: str) -> OpenApiDocument:
-    """The v3 document of a group version. Raises KeyError if it is not served."""
+    """Returns the v3 document of a group version. Raises KeyError if it is not served."""
     return _document(_resources(catalog, group, version))
 
 
 def openapi_v2_document(catalog: Catalog) -> OpenApiDocument:
-    """The v2 document."""
+    """Returns the v2 document."""
     found = catalog.documents.get("openapi/v2")
     if found is None:
         resources = tuple(catalog.resources())
@@ -110,24 +110,24 @@ def _resources(catalog: Catalog, group: str, version: str) -> tuple[Resource, ..
     return found
 
 
-@_ByResources
+@_ResourceCache
 def _document(resources: tuple[Resource, ...]) -> OpenApiDocument:
     return OpenApiDocument(orjson.dumps(_build_v3(resources)), _digest(resources), [])
 
 
 def _compute_digest(resources: tuple[Resource, ...]) -> str:
-    """The hash of everything that a document depends on."""
-    hashed = hashlib.sha512(orjson.dumps([_FORM, table()["kubernetes"], descriptions.are_installed()]))
+    """Returns the hash of everything that a document depends on."""
+    hashed = hashlib.sha512(orjson.dumps([_FORMAT_VERSION, table()["kubernetes"], descriptions.are_installed()]))
     for each in resources:
-        facts = [
+        inputs = [
             each.group, each.version, each.plural, each.kind, each.list_kind, each.schema_name, each.namespaced,
             each.grace_s is not None, each.verbs, *map(list, each.subresources), each.openapi_schema, list(each.field_labels),
         ]  # fmt: skip
-        hashed.update(orjson.dumps(facts, option=orjson.OPT_SORT_KEYS))
+        hashed.update(orjson.dumps(inputs, option=orjson.OPT_SORT_KEYS))
     return hashed.hexdigest().upper()
 
 
-_digest = _ByResources(_compute_digest)
+_digest = _ResourceCache(_compute_digest)
 
 
 def _build_v3(resources: Sequence[Resource]) -> Object:
@@ -139,7 +139,7 @@ def build_v2(resources: Sequence[Resource]) -> Object:
 
 
 def _describe(resources: Iterable[Resource], dialect: str) -> Object:
-    """The fields that v2 and v3 documents have in common."""
+    """Returns the fields that v2 and v3 documents have in common."""
     paths = {path: item for resource in resources for path, item in resource_paths(resource, dialect).items()}
     return {"info": {"title": "Kubernetes", "version": f"v{table()['kubernetes']}"}, "paths": paths}
 

@@ -7,7 +7,7 @@ The v3 schema is complete. The v2 schema leaves out what v2 does not support or 
 of values that can have several, the properties of objects with unknown fields, and logical combinations. In both, `metadata` is
 an ObjectMeta, and embedded resources have apiVersion, kind and metadata.
 
-Upstream: Kubernetes 1.36, apiextensions-apiserver, controller/openapi/builder and v2.
+Upstream: apiextensions-apiserver/pkg/controller/openapi/{builder,v2}, as of Kubernetes 1.36.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _BY_NAME = ("properties", "patternProperties")
 _NOT_IN_V2 = ("nullable", "anyOf", "oneOf", "allOf", "not", "default", "x-kubernetes-validations")
 
 
-_TYPE_TEXTS = {
+_DESCRIPTIONS = {
     "apiVersion": (
         "APIVersion defines the versioned schema of this representation of an object. Servers should convert recognized "
         "schemas to the latest internal value, and may reject unrecognized values. More info: "
@@ -54,56 +54,56 @@ def published_name(resource: Resource) -> str:
 
 
 def published_schema(resource: Resource, dialect: str = V3) -> Schema:
-    """The schema of the whole object. dialect: V2 or V3."""
+    """Returns the published schema of a custom resource. `dialect` is V2 or V3."""
     schema = resource.openapi_schema
-    own: Schema = {GVK: [gvk(resource.group, resource.version, resource.kind)]}
+    extensions: Schema = {GVK: [gvk(resource.group, resource.version, resource.kind)]}
     if resource.field_labels and dialect == V3:
-        own["x-kubernetes-selectable-fields"] = [{"fieldPath": path} for path in resource.field_labels]
+        extensions["x-kubernetes-selectable-fields"] = [{"fieldPath": path} for path in resource.field_labels]
     if schema is None or (dialect == V2 and schema.get(_UNKNOWN)):
         # If there were properties, even these three, kubectl would report all others as unknown.
-        return {"type": "object", **({_UNKNOWN: True} if dialect == V3 else {}), **own}
+        return {"type": "object", **({_UNKNOWN: True} if dialect == V3 else {}), **extensions}
     published = _convert(schema, dialect)
     published.setdefault("type", "object")
-    published["properties"] = {**published.get("properties", {}), **_whole_object(dialect)}
+    published["properties"] = {**published.get("properties", {}), **_standard_properties(dialect)}
     published.pop(_EMBEDDED, None)
-    return {**published, **own}
+    return {**published, **extensions}
 
 
 def _convert(schema: Mapping[str, Any], dialect: str) -> Schema:
-    made: Schema = {key: value for key, value in schema.items() if value is not None}
+    converted: Schema = {key: value for key, value in schema.items() if value is not None}
     for key in _BY_NAME:
-        if key in made:
-            made[key] = {name: _convert(inner, dialect) for name, inner in made[key].items()}
+        if key in converted:
+            converted[key] = {name: _convert(inner, dialect) for name, inner in converted[key].items()}
     for key in _IN_ONE:
-        if isinstance(made.get(key), Mapping):
-            made[key] = _convert(made[key], dialect)
+        if isinstance(converted.get(key), Mapping):
+            converted[key] = _convert(converted[key], dialect)
     for key in _IN_LISTS:
-        if key in made:
-            made[key] = [_convert(inner, dialect) for inner in made[key]]
-    if made.get(_EMBEDDED):
-        made["properties"] = {**made.get("properties", {}), **_whole_object(dialect)}
-        made["required"] = sorted({*made.get("required", ()), "apiVersion", "kind"})
+        if key in converted:
+            converted[key] = [_convert(inner, dialect) for inner in converted[key]]
+    if converted.get(_EMBEDDED):
+        converted["properties"] = {**converted.get("properties", {}), **_standard_properties(dialect)}
+        converted["required"] = sorted({*converted.get("required", ()), "apiVersion", "kind"})
     if dialect == V2:
-        _reduce(made)
-    return made
+        _reduce_to_v2(converted)
+    return converted
 
 
-def _reduce(made: Schema) -> None:
-    if made.get("nullable"):
+def _reduce_to_v2(converted: Schema) -> None:
+    if converted.get("nullable"):
         for key in ("type", "items", "properties", "additionalProperties"):
-            made.pop(key, None)
-    if made.get(_INT_OR_STRING):
-        made.pop("type", None)
-    if made.get(_UNKNOWN):
+            converted.pop(key, None)
+    if converted.get(_INT_OR_STRING):
+        converted.pop("type", None)
+    if converted.get(_UNKNOWN):
         for key in ("items", "properties", "additionalProperties"):
-            made.pop(key, None)
+            converted.pop(key, None)
     for key in _NOT_IN_V2:
-        made.pop(key, None)
+        converted.pop(key, None)
 
 
-def _whole_object(dialect: str) -> dict[str, Schema]:
-    """The properties of every object."""
+def _standard_properties(dialect: str) -> dict[str, Schema]:
+    """Returns the properties that every object has: apiVersion, kind and metadata."""
     target = reference(dialect, _OBJECT_META)
-    fields = {name: {"description": text, "type": "string"} for name, text in _TYPE_TEXTS.items()}
+    fields = {name: {"description": description, "type": "string"} for name, description in _DESCRIPTIONS.items()}
     metadata: Schema = target if dialect == V2 else {"allOf": [target]}
-    return {**fields, "metadata": {"description": _TYPE_TEXTS["metadata"], **metadata}}
+    return {**fields, "metadata": {"description": _DESCRIPTIONS["metadata"], **metadata}}

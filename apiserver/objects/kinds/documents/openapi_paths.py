@@ -1,10 +1,14 @@
 """The paths and operations of OpenAPI documents, in v3 and v2.
 
-kubectl searches for the PATCH and POST operations of a kind (by `x-kubernetes-group-version-kind`). It uses server-side field
-validation only if they have the query parameter fieldValidation. `kubectl explain` finds a kind by the path of its resource.
+kubectl searches for the PATCH and POST operations of a kind (by `x-kubernetes-group-version-kind`). It uses server-side
+field
+validation only if they have the query parameter fieldValidation. `kubectl explain` finds a kind by the path of its
+resource.
 Operation ids are those of Kubernetes, because generated clients name their methods after them.
 
 Operations are first described for both dialects (_Operation), then converted to one of them.
+
+Upstream: apiserver/pkg/endpoints/installer.go, k8s.io/kube-openapi/pkg/{builder,builder3}.
 """
 
 from __future__ import annotations
@@ -32,12 +36,15 @@ _STATUS, _DELETE_OPTIONS = f"{META}.Status", f"{META}.DeleteOptions"
 class _Operation(NamedTuple):
     """An OpenAPI operation.
 
-    body, response: published schema names; "" for none or for plain text. query: (name, type) of each parameter.
+    Attributes:
+        query: The name and type of each query parameter.
+        body: The published schema name of the request body; "" if there is none.
+        response: The published schema name of the response; "" for plain text.
     """
 
     id: str
     tag: str
-    text: str
+    description: str
     action: str
     kind: Object
     query: tuple[tuple[str, str], ...]
@@ -72,7 +79,7 @@ _COLLECTION_DELETE_QUERY = tuple(dict.fromkeys((*_LIST_QUERY[1:-2], *_DELETE_QUE
 
 
 class _Verb(NamedTuple):
-    """What the operations of a verb have in common. id: the prefix of their operation IDs. query: as for _Operation."""
+    """The fields that all operations of a verb share. `id` is the prefix of their operation IDs."""
 
     method: str
     action: str
@@ -92,16 +99,18 @@ _VERBS = {
 
 
 def resource_paths(resource: Resource, dialect: str) -> dict[str, Object]:
-    """The paths of a resource and its subresources, with their operations."""
+    """Returns the paths of a resource and its subresources, with their operations."""
     name = definition_name(resource)
     namespaces = (True, False) if resource.namespaced and "list" in resource.verbs else (resource.namespaced,)
     paths: dict[str, Object] = {}
-    for inside in sorted(namespaces):
-        operations = _collection_operations(resource, name, dialect, all_namespaces=resource.namespaced and not inside)
+    for in_namespace in sorted(namespaces):
+        operations = _collection_operations(
+            resource, name, dialect, all_namespaces=resource.namespaced and not in_namespace
+        )
         if operations:
-            path = _collection_path(resource, inside=inside)
-            paths[path] = {**operations, "parameters": _path_parameters(dialect, namespace=inside)}
-    item = f"{_collection_path(resource, inside=resource.namespaced)}/{{name}}"
+            path = _collection_path(resource, in_namespace=in_namespace)
+            paths[path] = {**operations, "parameters": _path_parameters(dialect, namespace=in_namespace)}
+    item = f"{_collection_path(resource, in_namespace=resource.namespaced)}/{{name}}"
     operations = {}
     for verb in ("get", "update", "patch", "delete"):
         if verb in resource.verbs:
@@ -117,14 +126,14 @@ def resource_paths(resource: Resource, dialect: str) -> dict[str, Object]:
 
 
 def definition_name(resource: Resource) -> str:
-    """The name under which the schema of a resource is published."""
+    """Returns the name under which the schema of a resource is published."""
     if resource.is_custom:
         return published_name(resource)
     return openapi_name(resource.schema_name)
 
 
 def subresource_schema(resource: Resource, sub: Subresource) -> str:
-    """The type of a subresource, named as in schemas.json; "" if it has none (a stream or a proxy)."""
+    """Returns a subresource's type name in schemas.json, or "" if it has none (a stream or a proxy)."""
     if sub.kind == resource.kind:
         return resource.schema_name
     group = (sub.group.partition(".")[0] if sub.version else resource.group.partition(".")[0]) or "core"
@@ -136,9 +145,9 @@ def subresource_schema(resource: Resource, sub: Subresource) -> str:
 
 
 def _camel(group: str) -> str:
-    """The name of a group in operation ids: "rbacAuthorization" for rbac.authorization.k8s.io, "core" for ""."""
-    parts = group.removesuffix(".k8s.io").split(".") if group else ["core"]
-    return parts[0] + "".join(part.capitalize() for part in parts[1:])
+    """Returns a group's name in operation IDs: "rbacAuthorization" for rbac.authorization.k8s.io, "core" for ""."""
+    segments = group.removesuffix(".k8s.io").split(".") if group else ["core"]
+    return segments[0] + "".join(segment.capitalize() for segment in segments[1:])
 
 
 def _tag(resource: Resource) -> str:
@@ -146,17 +155,17 @@ def _tag(resource: Resource) -> str:
 
 
 def _id(
-    resource: Resource, begins: str, *, collection: bool = False, behind: str = "", scope: str = "Namespaced"
+    resource: Resource, prefix: str, *, collection: bool = False, suffix: str = "", scope: str = "Namespaced"
 ) -> str:
     group = _camel(resource.group)
     where = scope if resource.namespaced else ""
     what = "Collection" if collection else ""
-    return f"{begins}{group[0].upper()}{group[1:]}{resource.version.capitalize()}{what}{where}{resource.kind}{behind}"
+    return f"{prefix}{group[0].upper()}{group[1:]}{resource.version.capitalize()}{what}{where}{resource.kind}{suffix}"
 
 
-def _collection_path(resource: Resource, *, inside: bool) -> str:
+def _collection_path(resource: Resource, *, in_namespace: bool) -> str:
     root = f"/apis/{resource.group}/{resource.version}" if resource.group else f"/api/{resource.version}"
-    return f"{root}{'/namespaces/{namespace}' if inside else ''}/{resource.plural}"
+    return f"{root}{'/namespaces/{namespace}' if in_namespace else ''}/{resource.plural}"
 
 
 # Operations ---------------------------------------------------------------------------------------------------------
@@ -168,9 +177,9 @@ def _collection_operations(resource: Resource, name: str, dialect: str, *, all_n
         if verb not in resource.verbs or (all_namespaces and verb != "list"):
             continue
         response = {"list": f"{name}List", "create": name}.get(verb, _STATUS)
-        scope, behind = ("", "ForAllNamespaces") if all_namespaces else ("Namespaced", "")
+        scope, suffix = ("", "ForAllNamespaces") if all_namespaces else ("Namespaced", "")
         is_collection = verb == "deletecollection"
-        id_ = _id(resource, _VERBS[verb].id, collection=is_collection, scope=scope, behind=behind)
+        id_ = _id(resource, _VERBS[verb].id, collection=is_collection, scope=scope, suffix=suffix)
         operations[_VERBS[verb].method] = _to_dialect(_describe(resource, verb, id_, name, response), dialect)
     return operations
 
@@ -179,19 +188,19 @@ def _subresource_operations(resource: Resource, sub: Subresource, dialect: str) 
     schema = subresource_schema(resource, sub)
     kind = gvk(sub.group, sub.version, sub.kind) if sub.version else gvk(resource.group, resource.version, sub.kind)
     name = definition_name(resource) if schema == resource.schema_name else openapi_name(schema) if schema else ""
-    behind = "".join(part.capitalize() for part in sub.name.split("/"))
+    suffix = "".join(segment.capitalize() for segment in sub.name.split("/"))
     operations = {}
     for verb in sub.verbs:
-        method, action, begins, _ = _VERBS[verb]
+        method, action, prefix, _ = _VERBS[verb]
         if schema and sub.name != "log":
-            operation = _describe(resource, verb, _id(resource, begins, behind=behind), name, name, kind)
+            operation = _describe(resource, verb, _id(resource, prefix, suffix=suffix), name, name, kind)
         else:
-            text, media = "read the log of a pod", "text/plain"
+            description, media = "read the log of a pod", "text/plain"
             if sub.name != "log":  # a stream or a proxy
-                action, begins = "connect", f"connect{method.capitalize()}"
-                text, media = f"{sub.name} of {resource.kind}", "*/*"
-            id_ = _id(resource, begins, behind=behind)
-            operation = _Operation(id_, _tag(resource), text, action, kind, (), "", "", produces=(media,))
+                action, prefix = "connect", f"connect{method.capitalize()}"
+                description, media = f"{sub.name} of {resource.kind}", "*/*"
+            id_ = _id(resource, prefix, suffix=suffix)
+            operation = _Operation(id_, _tag(resource), description, action, kind, (), "", "", produces=(media,))
         operations[method] = _to_dialect(operation, dialect)
     return operations
 
@@ -217,43 +226,43 @@ def _describe(
         media = (*media, *(_STREAM_TYPES[:1] if resource.is_custom else _STREAM_TYPES))
     kind = kind or gvk(resource.group, resource.version, resource.kind)
     _, action, _, query = _VERBS[verb]
-    text = f"{verb} {resource.kind}"
-    return _Operation(id_, _tag(resource), text, action, kind, query, body, response, consumes, media)
+    description = f"{verb} {resource.kind}"
+    return _Operation(id_, _tag(resource), description, action, kind, query, body, response, consumes, media)
 
 
 def _to_dialect(operation: _Operation, dialect: str) -> Object:
     is_v2 = dialect == V2
-    made: Object = {"description": operation.text, "tags": [operation.tag], "operationId": operation.id}
+    result: Object = {"description": operation.description, "tags": [operation.tag], "operationId": operation.id}
     if is_v2:
-        made["consumes"] = list(operation.consumes)
-        made["produces"] = list(operation.produces)
-        made["schemes"] = ["https"]
+        result["consumes"] = list(operation.consumes)
+        result["produces"] = list(operation.produces)
+        result["schemes"] = ["https"]
     parameters = [_parameter(dialect, "query", *pair) for pair in operation.query]
     required = operation.body not in ("", _DELETE_OPTIONS)
     if is_v2 and operation.body:
         body = {"name": "body", "in": "body", "schema": reference(dialect, operation.body)}
         parameters.insert(0, {**body, "required": True} if required else body)
     if parameters:
-        made["parameters"] = parameters
+        result["parameters"] = parameters
     if not is_v2 and operation.body:
         content = {media: {"schema": reference(dialect, operation.body)} for media in operation.consumes}
-        made["requestBody"] = {"content": content, **({"required": True} if required else {})}
+        result["requestBody"] = {"content": content, **({"required": True} if required else {})}
     schema = reference(dialect, operation.response) if operation.response else {"type": "string"}
     response: Object = {"description": "OK"}
     if is_v2:
         response["schema"] = schema
     else:
         response["content"] = {media: {"schema": schema} for media in operation.produces}
-    # An apply may create the object or change it, a delete may only begin the deletion.
+    # An apply may create the object (201), and a delete may only start the deletion (202).
     codes = {"200": response}
     if operation.action in ("post", "patch"):
         codes["201"] = response
     if operation.action == "delete":
         codes["202"] = response
-    made["responses"] = {**codes, "401": {"description": "Unauthorized"}}
-    made[ACTION] = operation.action
-    made[GVK] = operation.kind
-    return made
+    result["responses"] = {**codes, "401": {"description": "Unauthorized"}}
+    result[ACTION] = operation.action
+    result[GVK] = operation.kind
+    return result
 
 
 def _parameter(dialect: str, where: str, name: str, kind: str) -> Object:

@@ -1,10 +1,14 @@
 """The schemas of built-in types in OpenAPI documents, in v3 and v2.
 
-    v3  references begin with #/components/schemas/. A reference cannot have other fields beside it, so it is put into an `allOf`.
+    v3  references begin with #/components/schemas/. A reference cannot have other fields beside it, so it is put into
+        an `allOf`.
     v2  references begin with #/definitions/. A value that can have two types is a string with a `format`.
 
-kubectl needs `x-kubernetes-group-version-kind`, the fields with their types, and the patch strategy and merge key of lists.
-Schemas are cached for each dialect; never change them.
+kubectl needs `x-kubernetes-group-version-kind`, the fields with their types, and the patch strategy and merge key of
+lists.
+Schemas are cached for each dialect; never mutate them.
+
+Upstream: pkg/generated/openapi.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ META = f"{PKG}.apis.meta.v1"
 PATCH = f"{META}.Patch"
 
 _TIME: Schema = {"type": "string", "format": "date-time"}
-# kind of type: (published name, schema in v2, schema in v3)
+# Maps a kind of type to (published name, schema in v2, schema in v3).
 _NAMED: dict[str, tuple[str, Schema, Schema]] = {
     "quantity": (
         f"{PKG}.api.resource.Quantity",
@@ -65,9 +69,9 @@ def reference(dialect: str, name: str) -> Schema:
 
 def add_definitions(names: Iterable[str], dialect: str, schemas: dict[str, Schema]) -> None:
     """Adds the schemas of types (named as in schemas.json) and of all types that they use, under their published names."""
-    waiting = [find_type(name) for name in names]
-    while waiting:
-        type_ = _innermost(waiting.pop())
+    pending = [find_type(name) for name in names]
+    while pending:
+        type_ = _innermost(pending.pop())
         name = _NAMED[type_.kind][0] if type_.kind in _NAMED else openapi_name(type_.name)
         if name in schemas or (type_.kind != "struct" and type_.kind not in _NAMED):
             continue
@@ -80,7 +84,7 @@ def add_definitions(names: Iterable[str], dialect: str, schemas: dict[str, Schem
             if _innermost(field.type).kind == "raw":
                 raw = _raw_name(type_.name, field.name)
                 schemas[raw] = {"type": "object"} if not raw.endswith(".JSON") else {}
-            waiting.append(field.type)
+            pending.append(field.type)
 
 
 def _innermost(type_: Type) -> Type:
@@ -97,13 +101,13 @@ def _raw_name(definition_name: str, field: str) -> str:
 
 @cache
 def definition(name: str, dialect: str) -> Schema:
-    """The schema of a type, without its group, version and kind."""
+    """Returns the schema of a type, without its group, version and kind."""
     type_ = find_type(name)
     published = openapi_name(name)
     schema: Schema = {}
-    text = describe(published)
-    if text:
-        schema["description"] = text
+    description = describe(published)
+    if description:
+        schema["description"] = description
     schema["type"] = "object"
     if type_.fields:
         schema["properties"] = {field.name: _field(type_.name, field, dialect) for field in type_.fields.values()}
@@ -132,11 +136,11 @@ def _field(definition_name: str, field: Field, dialect: str) -> Schema:
     if "$ref" in schema and dialect == V3:
         schema = {"allOf": [schema]}  # because the field may need extensions beside the reference
     go_name = field.go_name.removeprefix("[]")
-    if dialect == V3 and is_enum(go_name):  # v2 has none, as in Kubernetes
+    if dialect == V3 and is_enum(go_name):  # v2 has no enums, as in Kubernetes
         schema.get("items", schema)["enum"] = sorted(enum(go_name))
-    text = describe(openapi_name(definition_name), field.name)
-    if text:
-        schema["description"] = text
+    description = describe(openapi_name(definition_name), field.name)
+    if description:
+        schema["description"] = description
     if field.patch_strategy:
         schema["x-kubernetes-patch-strategy"] = field.patch_strategy
     if field.merge_key:
@@ -150,7 +154,7 @@ def _field(definition_name: str, field: Field, dialect: str) -> Schema:
 
 
 def list_schema(item: str, kind: Schema, dialect: str) -> Schema:
-    """The schema of a list. item: the published name of its items. kind: of the list."""
+    """Returns the schema of a list. `item` is the published name of its items, and `kind` is the list's GVK."""
     metadata: Schema = reference(dialect, f"{META}.ListMeta")
     return {
         "description": f"{kind['kind']} is a list of {kind['kind'].removesuffix('List')}",

@@ -27,12 +27,12 @@ _NAMES = (
 
 
 def _to_core(event: Object) -> Object:
-    event |= {there: event.pop(here) for here, there in _NAMES if here in event}
+    event |= {core_name: event.pop(name) for name, core_name in _NAMES if name in event}
     return event | {"apiVersion": "v1"}
 
 
 def _from_core(event: Object) -> Object:
-    event |= {here: event.pop(there) for here, there in _NAMES if there in event}
+    event |= {name: event.pop(core_name) for name, core_name in _NAMES if core_name in event}
     return event | {"apiVersion": "events.k8s.io/v1"}
 
 
@@ -43,9 +43,9 @@ def _default(event: Object) -> None:
 
 
 def _validate(event: Object) -> Causes:
-    """Events of this group have the new form. Errors name the fields of the core group, as in Kubernetes."""
+    """Validates an event, which must have the new form. As in Kubernetes, errors name the core group's fields."""
     event = _to_core(dict(event))
-    series, kind = event.get("series"), event.get("type", "")
+    series, event_type = event.get("series"), event.get("type", "")
     yield from validate_any_event(event, "reportingController")
     if series is not None:
         if series.get("count", 0) < 2:
@@ -54,11 +54,11 @@ def _validate(event: Object) -> Causes:
             yield missing("series.lastObservedTime")
     if event.get("eventTime") is None:
         yield missing("eventTime")
-    if kind not in ("Normal", "Warning"):
-        yield invalid("type", "", f"has invalid value: {kind}")
-    old = [field for field in ("firstTimestamp", "lastTimestamp", "count") if event.get(field)]
-    old += ["source"] if any((event.get("source") or {}).values()) else []
-    yield from (invalid(field, "", "needs to be unset") for field in old)
+    if event_type not in ("Normal", "Warning"):
+        yield invalid("type", "", f"has invalid value: {event_type}")
+    deprecated = [field for field in ("firstTimestamp", "lastTimestamp", "count") if event.get(field)]
+    deprecated += ["source"] if any((event.get("source") or {}).values()) else []
+    yield from (invalid(field, "", "needs to be unset") for field in deprecated)
 
 
 RESOURCE = declare(

@@ -1,1 +1,4 @@
-"""flowcontrol.apiserver.k8s.io/v1: API Priority and Fairness. Objects are validated and stored, but have no effect."""
+"""flowcontrol.apiserver.k8s.io/v1: API Priority and Fairness. Objects are validated and stored, but have no effect.
+
+Upstream: pkg/apis/flowcontrol.
+"""

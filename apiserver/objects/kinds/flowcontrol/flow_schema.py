@@ -49,14 +49,14 @@ def validate_status(obj: Object, old: Object) -> list[Cause]:
 
 
 def _rule(rule: Object, path: str) -> Causes:
-    subjects, resources, others = (rule.get(name) for name in ("subjects", "resourceRules", "nonResourceRules"))
+    subjects, resources, non_resources = (rule.get(name) for name in ("subjects", "resourceRules", "nonResourceRules"))
     yield from each(subjects, f"{path}.subjects", _subject)
     if not subjects:
         yield missing(f"{path}.subjects", "subjects must contain at least one value")
-    if not resources and not others:
+    if not resources and not non_resources:
         yield missing(path, "at least one of resourceRules and nonResourceRules has to be non-empty")
     yield from each(resources, f"{path}.resourceRules", _resource_rule)
-    yield from each(others, f"{path}.nonResourceRules", _other_rule)
+    yield from each(non_resources, f"{path}.nonResourceRules", _non_resource_rule)
 
 
 def _subject(subject: Object, path: str) -> list[Cause]:
@@ -86,13 +86,13 @@ def _namespace(name: str, path: str) -> list[Cause]:
     return needs(name, path, check_dns1123_label)
 
 
-def _list(rule: Object, path: str, field: str, empty: str, others: str) -> list[Cause]:
+def _list(rule: Object, path: str, field: str, empty: str, noun: str) -> list[Cause]:
     """Validates a list that must not be empty, and must have no other items if it has "*"."""
     values = rule.get(field)
     if not values:
         return [missing(f"{path}.{field}", empty)]
     if "*" in values and len(values) > 1:
-        return [invalid(f"{path}.{field}", values, f"if '*' is present, must not specify other {others}")]
+        return [invalid(f"{path}.{field}", values, f"if '*' is present, must not specify other {noun}")]
     return []
 
 
@@ -118,7 +118,7 @@ def _resource_rule(rule: Object, path: str) -> Causes:
             yield cause._replace(message=f'{before}"{name}": {intro}{why}')
 
 
-def _other_rule(rule: Object, path: str) -> Causes:
+def _non_resource_rule(rule: Object, path: str) -> Causes:
     empty, urls = "nonResourceURLs must contain at least one value", rule.get("nonResourceURLs") or ()
     yield from _verbs(rule, path)
     yield from _list(rule, path, "nonResourceURLs", empty, "non-resource URLs")
@@ -128,18 +128,18 @@ def _other_rule(rule: Object, path: str) -> Causes:
 def _url(url: str, path: str) -> list[Cause]:
     if url == "/":
         return []
-    wrong = (
+    checks = (
         (not url, "must not be empty"),
         (not url.startswith("/"), "must start with slash"),
         (" " in url, "must not contain white-space"),
         ("//" in url, "must not contain double slash"),
         ("*" in url.removesuffix("/*"), "wildcard can only do suffix matching"),
     )
-    return next(([invalid(path, url, why)] for is_wrong, why in wrong if is_wrong), [])
+    return next(([invalid(path, url, why)] for is_invalid, why in checks if is_invalid), [])
 
 
 def _is_dangling(schema: Object) -> str:
-    """Whether a controller has reported that the priority level is missing."""
+    """Returns the status of the Dangling condition, which reports a missing priority level; "?" if it is unset."""
     conditions = nested(schema, "status").get("conditions") or ()
     return next((str(each.get("status", "")) for each in conditions if each.get("type") == "Dangling"), "?")
 

@@ -22,10 +22,10 @@ _QUEUING = {"handSize": 8, "queues": 64, "queueLengthLimit": 50}
 
 def _default(level: Object) -> None:
     spec = level.setdefault("spec", {})
-    for kind, shares in (("exempt", 0), ("limited", 30)):
-        if spec.get(kind) is not None:
-            spec[kind].setdefault("nominalConcurrencyShares", shares)
-            spec[kind].setdefault("lendablePercent", 0)
+    for type_, shares in (("exempt", 0), ("limited", 30)):
+        if spec.get(type_) is not None:
+            spec[type_].setdefault("nominalConcurrencyShares", shares)
+            spec[type_].setdefault("lendablePercent", 0)
     queuing = nested(nested(nested(level, "spec"), "limited"), "limitResponse").get("queuing")
     if queuing is not None:
         for field, value in _QUEUING.items():
@@ -34,16 +34,16 @@ def _default(level: Object) -> None:
 
 def _validate(level: Object) -> Causes:
     spec = nested(level, "spec")
-    kind, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
-    if (level["metadata"].get("name") == EXEMPT) != (kind == "Exempt"):
-        yield invalid("spec.type", kind, "type must be 'Exempt' if and only if `name` is 'exempt'")
-    if kind == "Exempt":
+    type_, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
+    if (level["metadata"].get("name") == EXEMPT) != (type_ == "Exempt"):
+        yield invalid("spec.type", type_, "type must be 'Exempt' if and only if `name` is 'exempt'")
+    if type_ == "Exempt":
         if limited is not None:
             yield forbidden("spec.limited", "must be nil if the type is not Limited")
         yield from _shares(exempt or {}, "spec.exempt")
         return
-    if kind != "Limited":
-        yield not_supported("spec.type", kind, ("Exempt", "Limited"))
+    if type_ != "Limited":
+        yield not_supported("spec.type", type_, ("Exempt", "Limited"))
         return
     if exempt is not None:
         yield forbidden("spec.exempt", "must be nil if the type is Limited")
@@ -69,13 +69,13 @@ def _limited(limited: Object, path: str) -> list[Cause]:
         why = "if specified, must be a non-negative integer"
         causes.append(invalid(f"{path}.borrowingLimitPercent", borrowed, why))
     response, where = nested(limited, "limitResponse"), f"{path}.limitResponse"
-    kind, queuing = response.get("type", ""), response.get("queuing")
-    if kind not in ("Queue", "Reject"):
-        causes.append(not_supported(f"{where}.type", kind, ("Queue", "Reject")))
+    type_, queuing = response.get("type", ""), response.get("queuing")
+    if type_ not in ("Queue", "Reject"):
+        causes.append(not_supported(f"{where}.type", type_, ("Queue", "Reject")))
     elif queuing is None:
-        if kind == "Queue":
+        if type_ == "Queue":
             causes.append(missing(f"{where}.queuing", "must not be empty if limited.limitResponse.type is Limited"))
-    elif kind == "Queue":
+    elif type_ == "Queue":
         causes += _queuing(queuing, f"{where}.queuing")
     else:
         causes.append(forbidden(f"{where}.queuing", "must be nil if limited.limitResponse.type is not Limited"))
@@ -83,7 +83,7 @@ def _limited(limited: Object, path: str) -> list[Cause]:
 
 
 def _queuing(queuing: Object, path: str) -> Causes:
-    """A request may wait in any of `handSize` queues, which a hash of its flow chooses from all queues."""
+    """Validates shuffle sharding: a hash of a request's flow chooses `handSize` candidates from all queues."""
     queues, hand = queuing["queues"], queuing["handSize"]
     yield from (
         invalid(f"{path}.{field}", queuing[field], "must be positive")

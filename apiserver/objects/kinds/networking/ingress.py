@@ -23,10 +23,10 @@ from apiserver.objects.meta import Object, check_dns1123_label, check_dns1123_su
 _CLASS = "kubernetes.io/ingress.class"
 """The deprecated annotation that spec.ingressClassName replaces."""
 _PATH_TYPES = enum("v1.PathType")
-_BAD_PARTS = ("//", "/./", "/../", "%2f", "%2F")
-_BAD_ENDS = ("/..", "/.")
+_INVALID_SEQUENCES = ("//", "/./", "/../", "%2f", "%2F")
+_INVALID_SUFFIXES = ("/..", "/.")
 _WILDCARD_DNS = re.compile(r"\*\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-_WILDCARD_TEXT = (
+_WILDCARD_MESSAGE = (
     "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower "
     "case alphanumeric characters, '-' or '.' and end with an alphanumeric character (e.g. '*.example.com', regex used for "
     r"validation is '\*\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')"
@@ -50,8 +50,8 @@ def _validate(ingress: Object) -> Causes:
                 yield missing(f"{where}.http.paths")
             yield from each(paths, f"{where}.http.paths", _validate_path)
     for index, tls in enumerate(spec.get("tls") or ()):
-        for place, host in enumerate(tls.get("hosts") or ()):
-            yield from check_all(host, f"spec.tls[{index}].hosts[{place}]", _check_host)
+        for position, host in enumerate(tls.get("hosts") or ()):
+            yield from check_all(host, f"spec.tls[{index}].hosts[{position}]", _check_host)
         yield from optional(tls.get("secretName"), f"spec.tls[{index}].secretName", check_dns1123_subdomain)
     if spec.get("ingressClassName") is not None:
         yield from dns_subdomain(spec["ingressClassName"], "spec.ingressClassName")
@@ -62,7 +62,7 @@ def _validate(ingress: Object) -> Causes:
 
 def _check_wildcard(value: str) -> list[str]:
     problems = ["must be no more than 253 characters"] if len(value) > 253 else []
-    return problems if _WILDCARD_DNS.fullmatch(value) else [*problems, _WILDCARD_TEXT]
+    return problems if _WILDCARD_DNS.fullmatch(value) else [*problems, _WILDCARD_MESSAGE]
 
 
 def _check_host(host: str) -> list[str]:
@@ -74,17 +74,25 @@ def _validate_host(host: str, path: str) -> list[Cause]:
 
 
 def _validate_path(given: Object, path: str) -> list[Cause]:
-    kind, text = given.get("pathType"), given.get("path", "")
-    if kind is None:
+    path_type, url_path = given.get("pathType"), given.get("path", "")
+    if path_type is None:
         return [missing(f"{path}.pathType", "pathType must be specified")]
     causes: list[Cause] = []
-    if kind not in _PATH_TYPES:
-        causes.append(not_supported(f"{path}.pathType", kind, _PATH_TYPES))
-    elif not text.startswith("/") and (text or kind != "ImplementationSpecific"):
-        causes.append(invalid(f"{path}.path", text, "must be an absolute path"))
-    if kind in ("Exact", "Prefix"):
-        causes += [invalid(f"{path}.path", text, f"must not contain '{bad}'") for bad in _BAD_PARTS if bad in text]
-        causes += [invalid(f"{path}.path", text, f"cannot end with '{bad}'") for bad in _BAD_ENDS if text.endswith(bad)]
+    if path_type not in _PATH_TYPES:
+        causes.append(not_supported(f"{path}.pathType", path_type, _PATH_TYPES))
+    elif not url_path.startswith("/") and (url_path or path_type != "ImplementationSpecific"):
+        causes.append(invalid(f"{path}.path", url_path, "must be an absolute path"))
+    if path_type in ("Exact", "Prefix"):
+        causes += [
+            invalid(f"{path}.path", url_path, f"must not contain '{bad}'")
+            for bad in _INVALID_SEQUENCES
+            if bad in url_path
+        ]
+        causes += [
+            invalid(f"{path}.path", url_path, f"cannot end with '{bad}'")
+            for bad in _INVALID_SUFFIXES
+            if url_path.endswith(bad)
+        ]
     return causes + _validate_backend(given.get("backend") or {}, f"{path}.backend")
 
 
@@ -128,11 +136,11 @@ def _warn(ingress: Object, old: Object | None) -> list[str]:
     return ["annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead"]
 
 
-def _hosts_text(rules: list[Object]) -> str:
-    """The first three hosts and, as in Kubernetes, the number of further rules (not hosts)."""
+def _format_hosts(rules: list[Object]) -> str:
+    """Formats the first three hosts and, as in Kubernetes, the number of further rules (not hosts)."""
     hosts = [rule["host"] for rule in rules if rule.get("host")]
-    text = ",".join(hosts[:SHOWN]) or "*"
-    return f"{text} + {len(rules) - SHOWN} more..." if len(hosts) > SHOWN else text
+    shown = ",".join(hosts[:SHOWN]) or "*"
+    return f"{shown} + {len(rules) - SHOWN} more..." if len(hosts) > SHOWN else shown
 
 
 RESOURCE = declare(
@@ -149,7 +157,7 @@ RESOURCE = declare(
         column(
             "Hosts",
             "spec.rules",
-            show=_hosts_text,
+            show=_format_hosts,
             description="Hosts that incoming requests are matched against before the ingress rule",
         ),
         column(

@@ -43,7 +43,7 @@ def _validate_parameters(parameters: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _reference_text(reference: Object | None) -> str:
+def _format_parameters(reference: Object | None) -> str:
     if reference is None:
         return NONE
     group = f".{reference['apiGroup']}" if reference.get("apiGroup") else ""
@@ -63,7 +63,7 @@ RESOURCE = declare(
             "Parameters",
             "spec.parameters",
             None,
-            show=_reference_text,
+            show=_format_parameters,
             description="A reference to a resource with additional parameters",
         ),
         AGE,

@@ -26,12 +26,12 @@ def _validate(address: Object) -> list[Cause]:
     return causes + [missing(f"{path}.{field}") for field in ("resource", "name") if not parent.get(field)]
 
 
-def _reference_text(parent: Object | None) -> str:
+def _format_parent_ref(parent: Object | None) -> str:
     if parent is None:
         return NONE
-    resource = ".".join(text for text in (parent.get("resource"), parent.get("group")) if text)
-    steps = [resource.lower(), parent.get("namespace"), parent.get("name", "")]
-    return "/".join(step for step in steps if step)
+    resource = ".".join(name for name in (parent.get("resource"), parent.get("group")) if name)
+    segments = [resource.lower(), parent.get("namespace"), parent.get("name", "")]
+    return "/".join(segment for segment in segments if segment)
 
 
 RESOURCE = declare(
@@ -42,7 +42,7 @@ RESOURCE = declare(
             "ParentRef",
             "spec.parentRef",
             None,
-            show=_reference_text,
+            show=_format_parent_ref,
             description="MatchResources is a reference to the parent of the address",
         ),
     ),

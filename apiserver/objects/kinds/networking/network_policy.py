@@ -11,7 +11,7 @@ from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, cidr, each, find_network, port, port_number
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, column, selector_text, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, column, format_selector, table_of
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported
 
 _PROTOCOLS = ("TCP", "UDP", "SCTP")
@@ -19,7 +19,7 @@ _TYPES = enum("v1.PolicyType")
 
 
 def _default(policy: Object) -> None:
-    """By default a policy applies to incoming traffic, and to outgoing traffic if it has egress rules."""
+    """Sets defaults. A policy applies to ingress traffic, and also to egress traffic if it has egress rules."""
     spec = policy.setdefault("spec", {})
     spec.setdefault("podSelector", {})
     for rule in (*(spec.get("ingress") or ()), *(spec.get("egress") or ())):
@@ -40,8 +40,8 @@ def _validate(policy: Object) -> Causes:
     if len(types) > 2:
         yield invalid("spec.policyTypes", types, "may not specify more than two policyTypes")
         return
-    wrong = [(index, kind) for index, kind in enumerate(types) if kind not in _TYPES]
-    yield from (not_supported(f"spec.policyTypes[{index}]", kind, _TYPES) for index, kind in wrong)
+    unsupported = [(index, policy_type) for index, policy_type in enumerate(types) if policy_type not in _TYPES]
+    yield from (not_supported(f"spec.policyTypes[{index}]", policy_type, _TYPES) for index, policy_type in unsupported)
 
 
 def _validate_port(entry: Object, path: str) -> Causes:
@@ -73,13 +73,13 @@ def _validate_peer(peer: Object, path: str) -> Causes:
 
 
 def _validate_block(block: Object, path: str) -> list[Cause]:
-    text = block.get("cidr", "")
-    if not text:
+    value = block.get("cidr", "")
+    if not value:
         return [missing(f"{path}.cidr")]
-    network, causes = find_network(text), cidr(text, f"{path}.cidr")
-    for index, without in enumerate(block.get("except") or ()):
-        where, inner = f"{path}.except[{index}]", find_network(without)
-        causes += cidr(without, where)
+    network, causes = find_network(value), cidr(value, f"{path}.cidr")
+    for index, excluded in enumerate(block.get("except") or ()):
+        where, inner = f"{path}.except[{index}]", find_network(excluded)
+        causes += cidr(excluded, where)
         if (
             inner is not None
             and network is not None
@@ -87,13 +87,13 @@ def _validate_block(block: Object, path: str) -> list[Cause]:
                 inner.version != network.version or inner.prefixlen <= network.prefixlen or not inner.subnet_of(network)  # type: ignore[arg-type]
             )
         ):
-            causes.append(invalid(where, without, "must be a strict subset of `cidr`"))
+            causes.append(invalid(where, excluded, "must be a strict subset of `cidr`"))
     return causes
 
 
 RESOURCE = declare(
     "networking.k8s.io/v1 networkpolicies",
-    table=table_of(NAME, column("Pod-Selector", "spec.podSelector", None, show=selector_text), AGE),
+    table=table_of(NAME, column("Pod-Selector", "spec.podSelector", None, show=format_selector), AGE),
     tracks_generation=True,
     defaults=_default,
     validate=_validate,

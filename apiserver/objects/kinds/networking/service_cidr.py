@@ -1,4 +1,4 @@
-"""ServiceCIDR (networking.k8s.io/v1): a range of addresses for services.
+"""ServiceCIDR (networking.k8s.io/v1): an IP range from which Services get cluster IPs.
 
 Upstream: pkg/apis/networking/validation, pkg/registry/networking/servicecidr.
 """
@@ -14,30 +14,30 @@ from apiserver.objects.meta import Object, cidr_problem, invalid, missing, parse
 
 
 def _validate(service_cidr: Object) -> list[Cause]:
-    texts = nested(service_cidr, "spec").get("cidrs") or []
-    if not texts:
+    cidrs = nested(service_cidr, "spec").get("cidrs") or []
+    if not cidrs:
         return [missing("spec.cidrs", "at least one CIDR required")]
-    if len(texts) > 2:
-        return [invalid("spec", {"cidrs": texts}, "may only hold up to 2 values")]
+    if len(cidrs) > 2:
+        return [invalid("spec", {"cidrs": cidrs}, "may only hold up to 2 values")]
     causes: list[Cause] = []
     versions = []
-    for index, text in enumerate(texts):
-        problem = cidr_problem(text, is_canonical=True)
+    for index, value in enumerate(cidrs):
+        problem = cidr_problem(value, is_canonical=True)
         if problem:
-            causes.append(invalid(f"spec.cidrs[{index}]", text, problem))
+            causes.append(invalid(f"spec.cidrs[{index}]", value, problem))
         else:
-            versions.append(parse_cidr(text).version)
+            versions.append(parse_cidr(value).version)
     if versions in ([4, 4], [6, 6]):
         why = "may specify no more than one CIDR for each IP family, i.e 192.168.0.0/24 and 2001:db8::/96"
-        causes.append(invalid("spec.cidrs", texts, why))
+        causes.append(invalid("spec.cidrs", cidrs, why))
     return causes
 
 
 def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
-    texts, before = nested(service_cidr, "spec").get("cidrs") or [], nested(old, "spec").get("cidrs") or []
-    if len(before) == 1 and len(texts) == 2 and texts[0] == before[0]:
+    cidrs, before = nested(service_cidr, "spec").get("cidrs") or [], nested(old, "spec").get("cidrs") or []
+    if len(before) == 1 and len(cidrs) == 2 and cidrs[0] == before[0]:
         return []  # from single to dual stack
-    return unchanged(texts, "spec.cidrs", before)
+    return unchanged(cidrs, "spec.cidrs", before)
 
 
 RESOURCE = declare(

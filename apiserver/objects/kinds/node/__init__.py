@@ -1,1 +1,4 @@
-"""node.k8s.io/v1: container runtimes."""
+"""node.k8s.io/v1: RuntimeClass.
+
+Upstream: pkg/apis/node.
+"""

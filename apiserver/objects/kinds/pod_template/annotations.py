@@ -35,9 +35,9 @@ def validate_pod_annotations(annotations: Object, spec: Object, path: str) -> Ca
     yield from validate_profile_annotations(annotations, spec, path)
 
 
-def _tolerations(text: str, path: str) -> Causes:
+def _tolerations(annotation: str, path: str) -> Causes:
     try:
-        spec = {"tolerations": orjson.loads(text)}
+        spec = {"tolerations": orjson.loads(annotation)}
         decode_typed(spec, find_type("core.v1.PodSpec"))
     except (ValueError, DecodeError) as error:
         return [invalid(path, _TOLERATIONS, str(error))]

@@ -74,7 +74,7 @@ _TAG = re.compile(r":([\w][\w.-]*)$")
 
 @lru_cache(maxsize=1024)
 def pull_policy(image: str) -> str:
-    """The default imagePullPolicy: IfNotPresent for an image with a digest, or with a tag other than "latest"."""
+    """Returns the default imagePullPolicy: IfNotPresent for an image with a digest or a tag other than "latest"."""
     if _DIGEST.search(image):
         return "IfNotPresent"
     tag = _TAG.search(image.rpartition("/")[2])
@@ -110,7 +110,7 @@ def default_container(container: Object) -> None:
 
 
 class PodContext(NamedTuple):
-    """The pod fields that container validation needs. claims: the names in spec.resourceClaims."""
+    """The pod fields that container validation needs. `claims` holds the names in spec.resourceClaims."""
 
     volumes: Mapping[str, Object]
     claims: tuple[str, ...]
@@ -128,14 +128,14 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
     for index, container in enumerate(given):
         where = f"{path}.containers[{index}]"
         yield from _common(container, where, pod)
-        yield from _named_once(container, where, names)
+        yield from _unique_name(container, where, names)
         yield from _restart(container, where)
         yield from _probes_and_hooks(container, where, pod.grace_s)
     yield from _host_ports(given, f"{path}.containers")
     for index, container in enumerate(spec.get("initContainers") or ()):
         where = f"{path}.initContainers[{index}]"
         yield from _common(container, where, pod)
-        yield from _named_once(container, where, names)
+        yield from _unique_name(container, where, names)
         yield from _host_ports((container,), f"{path}.initContainers")
         yield from _restart(container, where)
         if container.get("restartPolicy") == "Always":
@@ -147,8 +147,8 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
             if container.get(field) is not None
         )
         yield from (
-            invalid(f"{where}.resizePolicy[{place}].restartPolicy", RESTART_CONTAINER, _SIDECARS_ONLY)
-            for place, policy in enumerate(container.get("resizePolicy") or ())
+            invalid(f"{where}.resizePolicy[{position}].restartPolicy", RESTART_CONTAINER, _SIDECARS_ONLY)
+            for position, policy in enumerate(container.get("resizePolicy") or ())
             if policy.get("restartPolicy") == RESTART_CONTAINER
         )
     if spec.get("ephemeralContainers"):
@@ -156,23 +156,23 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
 
 
 def _ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str, None]) -> Causes:
-    others = frozenset(names)
+    targets = frozenset(names)
     for index, container in enumerate(given):
         where = f"{path}[{index}]"
         yield from _common(container, where, pod)
         yield from trimmed_image(container, where)
-        yield from _named_once(container, where, names)
+        yield from _unique_name(container, where, names)
         target = container.get("targetContainerName")
-        if target and target not in others:
+        if target and target not in targets:
             yield not_found_value(f"{where}.targetContainerName", target)
         for field, value in container.items():
             if field not in _EPHEMERAL_FIELDS and value not in ([], {}, "", None):
                 yield forbidden(f"{where}.{field}", _NOT_EPHEMERAL)
         if container.get("resources"):
             yield forbidden(f"{where}.resources", _NOT_EPHEMERAL)
-        for place, mount in enumerate(container.get("volumeMounts") or ()):
+        for position, mount in enumerate(container.get("volumeMounts") or ()):
             yield from (
-                forbidden(f"{where}.volumeMounts[{place}].{field}", _NOT_EPHEMERAL)
+                forbidden(f"{where}.volumeMounts[{position}].{field}", _NOT_EPHEMERAL)
                 for field in ("subPath", "subPathExpr")
                 if mount.get(field)
             )
@@ -186,7 +186,7 @@ def trimmed_image(container: Object, path: str) -> list[Cause]:
     return [invalid(f"{path}.image", image, "must not have leading or trailing whitespace")]
 
 
-def _named_once(container: Object, path: str, names: dict[str, None]) -> list[Cause]:
+def _unique_name(container: Object, path: str, names: dict[str, None]) -> list[Cause]:
     name = container.get("name", "")
     if name in names:
         return [duplicate(f"{path}.name", name)]
@@ -195,7 +195,7 @@ def _named_once(container: Object, path: str, names: dict[str, None]) -> list[Ca
 
 
 def _common(container: Object, path: str, pod: PodContext) -> Causes:
-    """Validation that all three types of containers share."""
+    """Validates the fields that all three types of containers share."""
     get: Callable[..., Any] = container.get
     name = get("name")
     if not name or check_dns1123_label(name):
@@ -295,29 +295,29 @@ def _ports(ports: list[Object], path: str) -> Causes:
 
 
 def _host_ports(given: Iterable[Object], path: str) -> Causes:
-    """Each port of the host is used only once."""
+    """Validates that each host port is used only once."""
     seen: set[str] = set()
     for index, container in enumerate(given):
-        for place, entry in enumerate(container.get("ports") or ()):
+        for position, entry in enumerate(container.get("ports") or ()):
             number = entry.get("hostPort")
             if number:
                 key = f"{entry.get('protocol', '')}/{entry.get('hostIP', '')}/{number}"
                 if key in seen:
-                    yield duplicate(f"{path}[{index}].ports[{place}].hostPort", key)
+                    yield duplicate(f"{path}[{index}].ports[{position}].hostPort", key)
                 seen.add(key)
 
 
 def host_network_ports(spec: Object, path: str) -> list[Cause]:
-    """In a pod on the host's network a container's port is the host's port."""
+    """Validates that hostPort equals containerPort, as a pod with hostNetwork requires."""
     return [
         invalid(
-            f"{path}.{field}[{index}].ports[{place}].hostPort",
+            f"{path}.{field}[{index}].ports[{position}].hostPort",
             entry["hostPort"],
             "must match `containerPort` when `hostNetwork` is true",
         )
         for field in ("containers", "initContainers")
         for index, container in enumerate(spec.get(field) or ())
-        for place, entry in enumerate(container.get("ports") or ())
+        for position, entry in enumerate(container.get("ports") or ())
         if entry.get("hostPort") and entry["hostPort"] != entry.get("containerPort")
     ]
 
@@ -326,26 +326,26 @@ def host_network_ports(spec: Object, path: str) -> list[Cause]:
 
 
 def _mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
-    places: set[str] = set()
+    target_paths: set[str] = set()
     devices = container.get("volumeDevices") or ()
     device_names = {device.get("name") for device in devices}
-    device_places = {device.get("devicePath") for device in devices}
+    device_paths = {device.get("devicePath") for device in devices}
     for index, mount in enumerate(container["volumeMounts"]):
-        name, place = mount.get("name", ""), mount.get("mountPath", "")
+        name, target_path = mount.get("name", ""), mount.get("mountPath", "")
         if not name:
             yield missing(f"{path}[{index}].name")
         if name not in volumes:
             yield not_found_value(f"{path}[{index}].name", name)
-        if not place:
+        if not target_path:
             yield missing(f"{path}[{index}].mountPath")
-        if place in places:
-            yield invalid(f"{path}[{index}].mountPath", place, "must be unique")
-        places.add(place)
+        if target_path in target_paths:
+            yield invalid(f"{path}[{index}].mountPath", target_path, "must be unique")
+        target_paths.add(target_path)
         if name in device_names:
             yield invalid(f"{path}[{index}].name", name, "must not already exist in volumeDevices")
-        if place in device_places:
+        if target_path in device_paths:
             why = "must not already exist as a path in volumeDevices"
-            yield invalid(f"{path}[{index}].mountPath", place, why)
+            yield invalid(f"{path}[{index}].mountPath", target_path, why)
         for field in ("subPath", "subPathExpr"):
             if mount.get(field):
                 yield from descending_path(mount[field], f"{path}[{index}].{field}")
@@ -379,9 +379,9 @@ def _recursive_read_only(mount: Object, path: str) -> Causes:
 
 def _devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     names: set[str] = set()
-    places: set[str] = set()
+    target_paths: set[str] = set()
     for index, device in enumerate(container["volumeDevices"]):
-        where, name, place = f"{path}[{index}]", device.get("name", ""), device.get("devicePath", "")
+        where, name, target_path = f"{path}[{index}]", device.get("name", ""), device.get("devicePath", "")
         if not name:
             yield missing(f"{where}.name")
         if name in names:
@@ -391,27 +391,27 @@ def _devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Cau
         elif not volumes[name].keys() & {"persistentVolumeClaim", "ephemeral"}:
             why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode"
             yield invalid(f"{where}.name", name, why)
-        if not place:
+        if not target_path:
             yield missing(f"{where}.devicePath")
-        if place in places:
-            yield invalid(f"{where}.devicePath", place, "must be unique")
-        if no_backsteps(place, ""):
-            yield invalid(f"{where}.devicePath", place, "can not contain backsteps ('..')")
+        if target_path in target_paths:
+            yield invalid(f"{where}.devicePath", target_path, "must be unique")
+        if no_backsteps(target_path, ""):
+            yield invalid(f"{where}.devicePath", target_path, "can not contain backsteps ('..')")
         names.add(name)
-        places.add(place)
+        target_paths.add(target_path)
 
 
 # Warnings -------------------------------------------------------------------------------------------------------------
 
 _MAX_COMPARED = 10
-"""How many earlier ports of the same number each port is compared with. A pod could have millions of pairs."""
+"""The maximum number of earlier ports that a port is compared with. A pod could have millions of pairs."""
 
 
 def warn_of_containers(spec: Object, path: str) -> list[str]:
-    """Warnings for the resources, environment variables and ports of all containers."""
+    """Returns warnings for the resources, environment variables and ports of all containers."""
     found: list[str] = []
-    of_ports: list[str] = []
-    known: dict[tuple[Any, Any], list[tuple[str, Any, Any]]] = {}
+    port_warnings: list[str] = []
+    ports_by_number: dict[tuple[Any, Any], list[tuple[str, Any, Any]]] = {}
     for field in CONTAINER_LISTS:
         for index, container in enumerate(spec.get(field) or ()):
             where, resources = f"{path}.{field}[{index}]", container.get("resources")
@@ -421,19 +421,19 @@ def warn_of_containers(spec: Object, path: str) -> list[str]:
                         found += warn_of_fractions(resources.get(kind), f"{where}.resources.{kind}", name)
             if "env" in container:
                 found += warn_of_environment(container["env"] or [], f"{where}.env")
-            for place, port in enumerate(container.get("ports") or ()):
-                others = known.setdefault((port.get("containerPort"), port.get("protocol")), [])
-                mine = f"{where}.ports[{place}]", port.get("hostIP", ""), port.get("hostPort", 0)
-                of_ports += _duplicate_port(mine, others)
-                if len(others) < _MAX_COMPARED:
-                    others.append(mine)
-    return found + of_ports
+            for position, port in enumerate(container.get("ports") or ()):
+                earlier = ports_by_number.setdefault((port.get("containerPort"), port.get("protocol")), [])
+                current = f"{where}.ports[{position}]", port.get("hostIP", ""), port.get("hostPort", 0)
+                port_warnings += _duplicate_port(current, earlier)
+                if len(earlier) < _MAX_COMPARED:
+                    earlier.append(current)
+    return found + port_warnings
 
 
-def _duplicate_port(port: tuple[str, Any, Any], others: list[tuple[str, Any, Any]]) -> Iterator[str]:
-    """Warnings for ports with the same containerPort and protocol. A port is (path, hostIP, hostPort)."""
+def _duplicate_port(port: tuple[str, Any, Any], earlier: list[tuple[str, Any, Any]]) -> Iterator[str]:
+    """Yields warnings for ports with the same containerPort and protocol. A port is (path, hostIP, hostPort)."""
     where, ip, number = port
-    for other, other_ip, other_number in others:
+    for other, other_ip, other_number in earlier:
         if (ip, number) == (other_ip, other_number):
             yield f"{where}: duplicate port definition with {other}"
         elif not number or not other_number:

@@ -66,7 +66,7 @@ def _source(variable: Object, source: Object, path: str) -> Causes:
 
 
 def validate_environment_from(sources: list[Object], path: str) -> Causes:
-    """Validates `envFrom`, which makes variables of all keys of a ConfigMap or Secret."""
+    """Validates `envFrom`, which imports all keys of a ConfigMap or Secret as variables."""
     for index, source in enumerate(sources):
         where = f"{path}[{index}]"
         if source.get("prefix"):
@@ -81,13 +81,13 @@ def validate_environment_from(sources: list[Object], path: str) -> Causes:
 
 
 def warn_of_environment(variables: list[Object], path: str) -> list[str]:
-    """Warnings for duplicate variables, unless the second one refers to the first."""
+    """Returns warnings for duplicate variables, unless the second one refers to the first."""
     found, seen = [], set()
     for index, variable in enumerate(variables):
         name, value = variable.get("name", ""), variable.get("value", "")
         if name in seen and ("valueFrom" in variable or value == f"$({name})" or f"$({name})" not in value):
-            text = f'hides previous definition of "{name}", which may be dropped when using apply'
-            found.append(f"{path}[{index}]: {text}")
+            message = f'hides previous definition of "{name}", which may be dropped when using apply'
+            found.append(f"{path}[{index}]: {message}")
         seen.add(name)
     return found
 
@@ -117,27 +117,33 @@ def default_field_ref(source: Object) -> None:
 
 def field_ref(reference: Object, path: str, fields: tuple[str, ...]) -> list[Cause]:
     """Validates a reference to one of the pod's `fields`."""
-    version, text = reference.get("apiVersion", ""), reference.get("fieldPath", "")
+    version, field_path = reference.get("apiVersion", ""), reference.get("fieldPath", "")
     if not version:
         return [missing(f"{path}.apiVersion")]
-    if not text:
+    if not field_path:
         return [missing(f"{path}.fieldPath")]
     if version != "v1":
-        return [invalid(f"{path}.fieldPath", text, f"error converting fieldPath: unsupported pod version: {version}")]
-    match = _SUBSCRIPT.fullmatch(text) if text.endswith("']") else None
+        return [
+            invalid(f"{path}.fieldPath", field_path, f"error converting fieldPath: unsupported pod version: {version}")
+        ]
+    match = _SUBSCRIPT.fullmatch(field_path) if field_path.endswith("']") else None
     if match:
         name, key = match.groups()
         if name not in ("metadata.annotations", "metadata.labels"):
             return [invalid(path, name, "does not support subscript")]
         label = key.lower() if name == "metadata.annotations" else key
         return [invalid(path, key, why) for why in check_qualified_name(label)]
-    if text not in _KNOWN_FIELDS:
-        return [invalid(f"{path}.fieldPath", text, f"error converting fieldPath: field label not supported: {text}")]
-    return [] if text in fields else [not_supported(f"{path}.fieldPath", text, fields)]
+    if field_path not in _KNOWN_FIELDS:
+        return [
+            invalid(
+                f"{path}.fieldPath", field_path, f"error converting fieldPath: field label not supported: {field_path}"
+            )
+        ]
+    return [] if field_path in fields else [not_supported(f"{path}.fieldPath", field_path, fields)]
 
 
 def resource_ref(reference: Object, path: str, *, in_volume: bool = False) -> Causes:
-    """Validates a reference to a request or limit of a container. in_volume: the container must be named."""
+    """Validates a reference to a container's request or limit. With `in_volume`, containerName is required."""
     resource = reference.get("resource", "")
     huge = resource.startswith(("requests.hugepages-", "limits.hugepages-"))
     if in_volume and not reference.get("containerName"):
@@ -155,6 +161,6 @@ def resource_ref(reference: Object, path: str, *, in_volume: bool = False) -> Ca
             why = "only divisor's values 1m and 1 are supported with the cpu resource"
             yield invalid(f"{path}.divisor", what, why)
     elif divisor not in _SIZES:
-        resource_text = {"ephemeral-storage": "local ephemeral storage"}.get(what, "hugepages" if huge else what)
-        why = f"only divisor's values {', '.join(_SIZES)} are supported with the {resource_text} resource"
+        label = {"ephemeral-storage": "local ephemeral storage"}.get(what, "hugepages" if huge else what)
+        why = f"only divisor's values {', '.join(_SIZES)} are supported with the {label} resource"
         yield invalid(f"{path}.divisor", what, why)

@@ -64,17 +64,17 @@ def validate_affinity(given: Object, path: str) -> Causes:
         if nodes.get(REQUIRED) is not None:
             yield from node_selector(nodes[REQUIRED], f"{where}.{REQUIRED}")
         for index, weighted in enumerate(nodes.get(PREFERRED) or ()):
-            place = f"{where}.{PREFERRED}[{index}]"
-            yield from _weight(weighted, place)
-            yield from node_term(weighted.get("preference") or {}, f"{place}.preference", any_value=True)
+            location = f"{where}.{PREFERRED}[{index}]"
+            yield from _weight(weighted, location)
+            yield from node_term(weighted.get("preference") or {}, f"{location}.preference", any_value=True)
     for kind in ("podAffinity", "podAntiAffinity"):
         pods = given.get(kind) or {}
         for index, term in enumerate(pods.get(REQUIRED) or ()):
             yield from _pod_term(term, f"{path}.{kind}.{REQUIRED}[{index}]")
         for index, weighted in enumerate(pods.get(PREFERRED) or ()):
-            place = f"{path}.{kind}.{PREFERRED}[{index}]"
-            yield from _weight(weighted, place)
-            yield from _pod_term(weighted.get("podAffinityTerm") or {}, f"{place}.podAffinityTerm")
+            location = f"{path}.{kind}.{PREFERRED}[{index}]"
+            yield from _weight(weighted, location)
+            yield from _pod_term(weighted.get("podAffinityTerm") or {}, f"{location}.podAffinityTerm")
 
 
 def _weight(weighted: Object, path: str) -> list[Cause]:
@@ -98,9 +98,9 @@ def _topology_key(holder: Object, path: str) -> list[Cause]:
 
 
 def _match_keys(term: Object, path: str, *fields: str) -> Causes:
-    """Validates the keys of the pod's own labels that the selector gets.
+    """Validates matchLabelKeys and mismatchLabelKeys, which add the pod's own labels to the selector.
 
-    A new pod has them in matchExpressions already, so a key that is there again was also in the client's selector.
+    A new pod already has these keys in matchExpressions, so a duplicate key was also in the client's selector.
     """
     for field in fields:
         keys = term.get(field) or ()
@@ -108,24 +108,24 @@ def _match_keys(term: Object, path: str, *fields: str) -> Causes:
             yield forbidden(f"{path}.{field}", "must not be specified when labelSelector is not set")
         for index, key in enumerate(keys):
             yield from label_name(key, f"{path}.{field}[{index}]")
-    selector, own = term.get("labelSelector") or {}, list(term.get("matchLabelKeys") or ())
+    selector, match_keys = term.get("labelSelector") or {}, list(term.get("matchLabelKeys") or ())
     seen = set(selector.get("matchLabels") or ())
     for expression in selector.get("matchExpressions") or ():
         key = expression.get("key", "")
-        if key in seen and key in own:
+        if key in seen and key in match_keys:
             why = "exists in both matchLabelKeys and labelSelector"
-            yield invalid(f"{path}[{own.index(key)}]", key, why)
+            yield invalid(f"{path}[{match_keys.index(key)}]", key, why)
         seen.add(key)
-    others = frozenset(term.get("mismatchLabelKeys") or ())
+    mismatch_keys = frozenset(term.get("mismatchLabelKeys") or ())
     for index, key in enumerate(term.get("matchLabelKeys") or ()):
-        if "mismatchLabelKeys" in fields and key in others:
+        if "mismatchLabelKeys" in fields and key in mismatch_keys:
             yield invalid(f"{path}.matchLabelKeys[{index}]", key, "exists in both matchLabelKeys and mismatchLabelKeys")
 
 
 def validate_spread(constraints: list[Object], path: str) -> Causes:
     kinds: dict[tuple[str, str], int] = {}
     for index, constraint in enumerate(constraints):
-        where, least = f"{path}[{index}]", constraint.get("minDomains")
+        where, min_domains = f"{path}[{index}]", constraint.get("minDomains")
         skew, action = constraint.get("maxSkew", 0), constraint.get("whenUnsatisfiable", "")
         if skew <= 0:
             yield invalid(f"{where}.maxSkew", skew, POSITIVE)
@@ -135,15 +135,15 @@ def validate_spread(constraints: list[Object], path: str) -> Causes:
             yield not_supported(f"{where}.whenUnsatisfiable", action, enum("v1.UnsatisfiableConstraintAction"))
         kind = (constraint.get("topologyKey", ""), action)
         if kind in kinds:
-            place = f"{path}[{kinds[kind]}].{{topologyKey, whenUnsatisfiable}}"
-            yield duplicate(place, f"{{{kind[0]}, {kind[1]}}}")
+            location = f"{path}[{kinds[kind]}].{{topologyKey, whenUnsatisfiable}}"
+            yield duplicate(location, f"{{{kind[0]}, {kind[1]}}}")
         kinds.setdefault(kind, index)
-        if least is not None:
-            if least <= 0:
-                yield invalid(f"{where}.minDomains", least, POSITIVE)
+        if min_domains is not None:
+            if min_domains <= 0:
+                yield invalid(f"{where}.minDomains", min_domains, POSITIVE)
             if action != "DoNotSchedule":
                 why = f"can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {action}"
-                yield invalid(f"{where}.minDomains", least, why)
+                yield invalid(f"{where}.minDomains", min_domains, why)
         for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
             yield from choice(constraint.get(field), f"{where}.{field}", enum("v1.NodeInclusionPolicy"), nullable=True)
         yield from _match_keys(constraint, where, "matchLabelKeys")
@@ -156,7 +156,7 @@ _NO_POD = "a null labelSelector results in matching no pod"
 
 
 def warn_of_nodes(spec: Object, path: str) -> list[str]:
-    """Warnings for nodeSelector, node affinity and topology spread constraints."""
+    """Returns warnings for nodeSelector, node affinity and topology spread constraints."""
     if not ("nodeSelector" in spec or "affinity" in spec or "topologySpreadConstraints" in spec):
         return []
     selector = spec.get("nodeSelector") or {}
@@ -180,7 +180,7 @@ def warn_of_nodes(spec: Object, path: str) -> list[str]:
 
 
 def warn_of_pods(affinity: Object, path: str) -> list[str]:
-    """Warnings for affinity and anti-affinity to other pods."""
+    """Returns warnings for affinity and anti-affinity to other pods."""
     found = []
     for kind in ("podAffinity", "podAntiAffinity"):
         rules = affinity.get(kind) or {}

@@ -18,7 +18,7 @@ PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
 _HANDLERS = ("exec", "httpGet", "tcpSocket", "grpc", "sleep")
 _NUMBERS = ("initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold")
 _HEADER = re.compile("[-A-Za-z0-9]+")
-_HEADER_TEXT = (
+_HEADER_MESSAGE = (
     "a valid HTTP header must consist of alphanumeric characters or '-' "
     "(e.g. 'X-Header-Name', regex used for validation is '[-A-Za-z0-9]+')"
 )
@@ -78,7 +78,7 @@ def validate_handler(given: Object, path: str, grace_s: int) -> list[Cause]:
         for header in action.get("httpHeaders") or ():
             name = header.get("name", "")
             if not _HEADER.fullmatch(name):
-                causes.append(invalid(f"{where}.httpHeaders", name, _HEADER_TEXT))
+                causes.append(invalid(f"{where}.httpHeaders", name, _HEADER_MESSAGE))
     else:
         causes += port(action.get("port", 0), f"{where}.port")
     return causes + [forbidden(f"{path}.{extra}", "may not specify more than 1 handler type") for extra in kinds[1:]]

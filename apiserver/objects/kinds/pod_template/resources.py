@@ -1,6 +1,6 @@
 """Defaults and validation for resource requests and limits, at container level and at pod level.
 
-spec.resources of a pod applies to all its containers together. What is missing there is computed from the containers:
+spec.resources of a pod applies to all its containers together. Missing values are computed from the containers:
 
     no request    the sum of the containers' requests, else the limit
     no limit      the sum of the containers' limits, if every container has one, but at least the request
@@ -39,18 +39,18 @@ def default_pod_resources(spec: Object) -> None:
         return
     requested, limited = sum_amounts(spec, "requests"), sum_amounts(spec, "limits")
     for name, amount in limited.items():
-        if name.startswith(HUGE_PAGES) and name not in requests:  # they are never overcommitted
+        if name.startswith(HUGE_PAGES) and name not in requests:  # huge pages are never overcommitted
             limits.setdefault(name, _format(name, amount))
     for name, amount in requested.items():
         if name in POD_RESOURCES:
             requests.setdefault(name, _format(name, amount))
     for name, limit in limits.items():
-        if _is_shared(name):
+        if _is_pod_level(name):
             requests.setdefault(name, limit)
     containers = (*(spec.get("initContainers") or ()), *(spec.get("containers") or ()))
     for name, request in requests.items():
         if (
-            _is_shared(name)
+            _is_pod_level(name)
             and name not in limits
             and all(name in resource_list_of(each, "limits") for each in containers)
         ):
@@ -58,8 +58,8 @@ def default_pod_resources(spec: Object) -> None:
     spec["resources"] = {**resources, "requests": requests} | ({"limits": limits} if limits else {})
 
 
-def _is_shared(name: str) -> bool:
-    """Whether the resource is supported at pod level."""
+def _is_pod_level(name: str) -> bool:
+    """Returns whether the resource is supported at pod level."""
     return name in POD_RESOURCES or name.startswith(HUGE_PAGES)
 
 
@@ -67,11 +67,14 @@ def _format(name: str, amount: Decimal) -> str:
     return format_quantity(amount, "DecimalSI" if name == "cpu" else "BinarySI")
 
 
-_good: ResultCache[bool] = ResultCache()
+_valid_cache: ResultCache[bool] = ResultCache()
 
 
 def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> list[Cause]:
-    """Validates spec.resources: the pod needs at least what its containers request, and none of them may have a higher limit."""
+    """Validates spec.resources.
+
+    The pod must request at least what its containers request, and no container may have a higher limit than the pod.
+    """
     resources = spec["resources"]
     if (spec.get("os") or {}).get("name") == "windows":
         return [forbidden(path, "may not be set for a windows pod")]
@@ -96,21 +99,21 @@ def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> 
 
 def _pod_resource_name(name: str, path: str) -> list[Cause]:
     causes = resource_name(name, path)
-    if causes or _is_shared(name):
+    if causes or _is_pod_level(name):
         return causes
     return [not_supported(path, name, ("cpu", HUGE_PAGES, "memory"))]
 
 
 def validate_resources(resources: Object, path: str, claims: tuple[str, ...] = ()) -> list[Cause]:
-    """Validates requests and limits, and caches valid ones. claims: the names of the pod's resource claims."""
+    """Validates requests and limits, and caches valid ones. `claims` holds the names in spec.resourceClaims."""
     if not resources:
         return []
-    key = _good.key_of(claims, resources)
-    if _good.find(key):
+    key = _valid_cache.key_of(claims, resources)
+    if _valid_cache.find(key):
         return []
     causes = _check_requirements(resources, path, claims)
     if not causes:
-        _good.keep(key, True)
+        _valid_cache.keep(key, True)
     return causes
 
 
@@ -125,13 +128,13 @@ def _check_requirements(
     for name, amount in requests.items():
         causes += resource_list({name: amount}, f"{path}.requests", check_name)
         limit = limits.get(name)
-        can_be_shared = is_native(name) and not name.startswith(HUGE_PAGES)
+        can_overcommit = is_native(name) and not name.startswith(HUGE_PAGES)
         if limit is None:
-            if not can_be_shared:
+            if not can_overcommit:
                 causes.append(missing(f"{path}.limits", "Limit must be set for non overcommitable resources"))
         elif amount != limit:
             requested, allowed = parse_quantity(amount), parse_quantity(limit)
-            if not can_be_shared and requested != allowed:
+            if not can_overcommit and requested != allowed:
                 causes.append(invalid(f"{path}.requests", amount, f"must be equal to {name} limit of {limit}"))
             elif requested > allowed:
                 why = f"must be less than or equal to {name} limit of {limit}"
@@ -143,7 +146,7 @@ def _check_requirements(
 
 
 def _claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) -> list[Cause]:
-    """A container uses a whole ResourceClaim, or some of its requests, each at most once."""
+    """Validates a container's claims. It uses a whole ResourceClaim or some of its requests, each at most once."""
     causes: list[Cause] = []
     seen: set[str] = set()
     known = f": {', '.join(sorted(claims))}" if claims else " which is empty"
@@ -161,6 +164,6 @@ def _claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) 
         seen.add(key)
         if name not in claims:
             cause = not_found_value(where, name)
-            text = f"{cause.message}: must be one of the names in pod.spec.resourceClaims{known}"
-            causes.append(cause._replace(message=text))
+            message = f"{cause.message}: must be one of the names in pod.spec.resourceClaims{known}"
+            causes.append(cause._replace(message=message))
     return causes

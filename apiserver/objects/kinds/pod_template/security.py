@@ -18,7 +18,7 @@ _PROFILES = enum("v1.SeccompProfileType")
 _SYSCTL = re.compile(r"[a-z0-9]([-_a-z0-9]*[a-z0-9])?([./][a-z0-9]([-_a-z0-9]*[a-z0-9])?)*")
 _MAX_SYSCTL = 253
 _MAX_PATH = 4095
-_SYSCTL_TEXT = (
+_SYSCTL_MESSAGE = (
     "must have at most 253 characters and match regex "
     "^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9][-_a-z0-9]*[a-z0-9]?$"
 )
@@ -114,7 +114,7 @@ def _sysctls(given: list[Object], path: str, spec: Object) -> Causes:
         if not name:
             yield missing(where)
         elif len(name) > _MAX_SYSCTL or not _SYSCTL.fullmatch(name):
-            yield invalid(where, name, _SYSCTL_TEXT)
+            yield invalid(where, name, _SYSCTL_MESSAGE)
         elif name in names:
             yield duplicate(where, name)
         if spec.get("hostNetwork") and name.startswith("net."):
@@ -125,7 +125,7 @@ def _sysctls(given: list[Object], path: str, spec: Object) -> Causes:
 
 
 def host_namespaces(spec: Object, path: str) -> list[Cause]:
-    """A pod with its own user namespace cannot share the host's other namespaces."""
+    """Rejects the host's namespaces for a pod that has its own user namespace (`hostUsers: false`)."""
     return [
         forbidden(f"{path}.{field}", "when `hostUsers` is false")
         for field in ("hostNetwork", "hostPID", "hostIPC")
@@ -163,7 +163,7 @@ def validate_profile_annotations(annotations: Object, spec: Object, path: str) -
 
 
 def set_profiles(spec: Object, annotations: Object) -> None:
-    """Copies a pod's AppArmor profiles from its annotations to the fields, because a node reads only those."""
+    """Copies a pod's AppArmor profiles from its annotations to the fields, because the kubelet reads only the fields."""
     if (spec.get("os") or {}).get("name") == "windows":
         return
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
@@ -193,6 +193,6 @@ def warn_of_profiles(spec: Object, annotations: Object, path: str, *, is_templat
                 found.append(f"{path}[{_SECCOMP_CONTAINER}{name}]: {seccomp}")
             has_field = "appArmorProfile" in security or "appArmorProfile" in own
             if is_template and not has_field and f"{APP_ARMOR}{name}" in annotations:
-                text = 'deprecated since v1.30; use the "appArmorProfile" field instead'
-                found.append(f"{path}[{APP_ARMOR}{name}]: {text}")
+                message = 'deprecated since v1.30; use the "appArmorProfile" field instead'
+                found.append(f"{path}[{APP_ARMOR}{name}]: {message}")
     return found

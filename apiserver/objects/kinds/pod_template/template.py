@@ -104,25 +104,25 @@ _NAMES = (
     ("runtimeClassName", check_dns1123_subdomain),
     ("schedulerName", check_dns1123_subdomain),
 )
-_OWN_NAMES = ("hostNetwork", "setHostnameAsFQDN")  # with these, the pod has another name
+_HOSTNAME_CONFLICTS = ("hostNetwork", "setHostnameAsFQDN")  # these conflict with hostnameOverride
 _MAX_HOSTNAME = 64
 _MAX_NAMESERVERS = 3
 _MAX_SEARCHES = 32
 _MAX_SEARCH_CHARS = 2048
 
 
-_valid: ResultCache[bool] = ResultCache()
+_valid_cache: ResultCache[bool] = ResultCache()
 
 
 def validate_pod_spec(spec: Object, path: str) -> list[Cause]:
     """Validates a PodSpec. Caches valid ones, because the pods of a workload differ only in their node."""
     node = spec.get("nodeName")
-    key = None if node and check_dns1123_subdomain(node) else _valid.key_of("", {**spec, "nodeName": ""})
-    if _valid.find(key):
+    key = None if node and check_dns1123_subdomain(node) else _valid_cache.key_of("", {**spec, "nodeName": ""})
+    if _valid_cache.find(key):
         return []
     causes = _check_pod_spec(spec, path)
     if not causes:
-        _valid.keep(key, True)
+        _valid_cache.keep(key, True)
     return causes
 
 
@@ -191,7 +191,11 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
 
 def _hostname_override(spec: Object, path: str) -> list[Cause]:
     name = spec["hostnameOverride"]
-    causes = [forbidden(path, f"may not be specified when {field} is true") for field in _OWN_NAMES if spec.get(field)]
+    causes = [
+        forbidden(path, f"may not be specified when {field} is true")
+        for field in _HOSTNAME_CONFLICTS
+        if spec.get(field)
+    ]
     if len(name) > _MAX_HOSTNAME:
         causes.append(invalid(path, name, f"must be no more than {_MAX_HOSTNAME} characters"))
     return causes + dns_subdomain(name, path)
@@ -216,9 +220,9 @@ def _metadata(template: Object, path: str) -> list[Cause]:
 
 
 def validate_long_running_template(template: Object, kind: str) -> Causes:
-    """Validates a spec.template for pods that run until they are deleted: they are always restarted, and have no deadline.
+    """Validates the spec.template of a workload whose pods run until they are deleted.
 
-    kind: of the workload.
+    Such pods are always restarted, and have no deadline. `kind` is the workload's kind, for messages.
     """
     spec, path = template.get("spec") or {}, "spec.template"
     yield from validate_pod_template(template, path)
@@ -271,8 +275,8 @@ def _gates(gates: list[Object], path: str) -> Causes:
 def _host_aliases(aliases: list[Object], path: str) -> Causes:
     for index, alias in enumerate(aliases):
         yield from ip(alias.get("ip", ""), f"{path}[{index}].ip")
-        for place, name in enumerate(alias.get("hostnames") or ()):
-            yield from dns_subdomain(name, f"{path}[{index}].hostnames[{place}]")
+        for position, name in enumerate(alias.get("hostnames") or ()):
+            yield from dns_subdomain(name, f"{path}[{index}].hostnames[{position}]")
 
 
 def _resource_claims(claims: list[Object], path: str) -> Causes:
@@ -298,7 +302,7 @@ def _resource_claims(claims: list[Object], path: str) -> Causes:
 
 # Warnings -------------------------------------------------------------------------------------------------------------
 
-_OLD_ANNOTATIONS = {
+_DEPRECATED_ANNOTATIONS = {
     "scheduler.alpha.kubernetes.io/critical-pod": 'non-functional in v1.16+; use the "priorityClassName" field instead',
     "security.alpha.kubernetes.io/sysctls": 'non-functional in v1.11+; use the "sysctls" field instead',
     "security.alpha.kubernetes.io/unsafe-sysctls": 'non-functional in v1.11+; use the "sysctls" field instead',
@@ -306,20 +310,20 @@ _OLD_ANNOTATIONS = {
 
 
 def is_spec_new(obj: Object, old: Object | None) -> bool:
-    """Whether a write created the object or changed its spec. Other writes, such as those of the status, need no warnings."""
+    """Returns whether a write created the object or changed its spec. Only such writes need warnings."""
     return old is None or obj["metadata"].get("generation") != old["metadata"].get("generation")
 
 
 def warn_of_name(obj: Object, old: Object | None, used_in: str) -> list[str]:
-    """A warning for a new object whose name is not a DNS label. used_in: where the name is used, such as host names."""
+    """Warns about a new object whose name is not a DNS label. `used_in` describes the name's use, such as in hostnames."""
     name = obj["metadata"].get("name", "")
-    if old is not None or ("." not in name and len(name) <= MAX_LABEL):  # it is a valid DNS subdomain
+    if old is not None or ("." not in name and len(name) <= MAX_LABEL):  # the name is already a valid DNS subdomain
         return []
-    text = f"this is used in {used_in}, which can result in surprising behavior; a DNS label is recommended"
-    return [f"metadata.name: {text}: [{' '.join(check_dns1123_label(name))}]"]
+    message = f"this is used in {used_in}, which can result in surprising behavior; a DNS label is recommended"
+    return [f"metadata.name: {message}: [{' '.join(check_dns1123_label(name))}]"]
 
 
-_texts: ResultCache[list[str]] = ResultCache()
+_warnings_cache: ResultCache[list[str]] = ResultCache()
 
 
 def warn_of_pod_template(template: Object, path: str) -> list[str]:
@@ -327,9 +331,9 @@ def warn_of_pod_template(template: Object, path: str) -> list[str]:
     spec, annotations = template.get("spec") or {}, (template.get("metadata") or {}).get("annotations") or {}
     if annotations:
         return _warn_of_spec(spec, annotations, path)
-    key = _texts.key_of(path, spec)
-    found = _texts.find(key)
-    return list(_texts.keep(key, _warn_of_spec(spec, {}, path)) if found is None else found)
+    key = _warnings_cache.key_of(path, spec)
+    found = _warnings_cache.find(key)
+    return list(_warnings_cache.keep(key, _warn_of_spec(spec, {}, path)) if found is None else found)
 
 
 def _warn_of_spec(spec: Object, annotations: Object, path: str) -> list[str]:
@@ -337,7 +341,9 @@ def _warn_of_spec(spec: Object, annotations: Object, path: str) -> list[str]:
     where = f"{path}.metadata.annotations" if path else "metadata.annotations"
     found = warn_of_nodes(spec, inner)
     if annotations:
-        found += [f"{where}[{key}]: {text}" for key, text in _OLD_ANNOTATIONS.items() if key in annotations]
+        found += [
+            f"{where}[{key}]: {message}" for key, message in _DEPRECATED_ANNOTATIONS.items() if key in annotations
+        ]
     if spec.get("volumes"):
         found += warn_of_volumes(spec["volumes"], f"{inner}.volumes")
     if spec.get("hostAliases"):
@@ -353,8 +359,8 @@ def _warn_of_spec(spec: Object, annotations: Object, path: str) -> list[str]:
         found += warn_of_profiles(spec, annotations, where, is_template=bool(path))
     found += warn_of_containers(spec, inner)
     if spec.get("terminationGracePeriodSeconds", 0) < 0:
-        text = "must be >= 0; negative values are invalid and will be treated as 1"
-        found.append(f"{inner}.terminationGracePeriodSeconds: {text}")
+        message = "must be >= 0; negative values are invalid and will be treated as 1"
+        found.append(f"{inner}.terminationGracePeriodSeconds: {message}")
     return found + warn_of_pods(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
 
 

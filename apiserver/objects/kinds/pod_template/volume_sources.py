@@ -44,8 +44,7 @@ POD_SOURCES = (
     "azureFile", "vsphereVolume", "photonPersistentDisk", "portworxVolume", "azureDisk", "storageos", "projected", "scaleIO",
     "csi", "ephemeral", "image",
 )  # fmt: skip
-"""The volume sources, in the order in which Kubernetes checks them. Each one after the first that is set is an error.
-"""
+"""The volume sources, in the order in which Kubernetes checks them. Only the first one that is set is allowed."""
 PERSISTENT_SOURCES = (
     "hostPath", "gcePersistentDisk", "awsElasticBlockStore", "glusterfs", "flocker", "nfs", "rbd", "quobyte", "cephfs",
     "iscsi", "cinder", "fc", "flexVolume", "azureFile", "vsphereVolume", "photonPersistentDisk", "portworxVolume",
@@ -57,7 +56,7 @@ _MESSAGE_NAMES = {"cephfs": "cephFS", "downwardAPI": "downwarAPI"}
 
 
 def validate_volume_source(holder: Object, path: str, names: tuple[str, ...] = POD_SOURCES) -> list[Cause]:
-    """Validates that `holder` has exactly one source. names: POD_SOURCES or PERSISTENT_SOURCES."""
+    """Validates that `holder` has exactly one source. `names` is POD_SOURCES or PERSISTENT_SOURCES."""
     causes: list[Cause] = []
     given = [kind for kind in names if holder.get(kind) is not None]
     is_persistent = names is PERSISTENT_SOURCES
@@ -113,8 +112,8 @@ def _downward(source: Object, path: str) -> list[Cause]:
     """Validates a downwardAPI source. The field paths of its errors have no item index."""
     causes = _mode(source, path)
     for item in source.get("items") or ():
-        place, of_field, of_resource = item.get("path", ""), item.get("fieldRef"), item.get("resourceFieldRef")
-        causes += file_path(place, f"{path}.path") if place else [missing(f"{path}.path")]
+        item_path, of_field, of_resource = item.get("path", ""), item.get("fieldRef"), item.get("resourceFieldRef")
+        causes += file_path(item_path, f"{path}.path") if item_path else [missing(f"{path}.path")]
         if of_field is not None:
             causes += field_ref(of_field, f"{path}.fieldRef", FILE_FIELDS)
             if of_resource is not None:
@@ -128,19 +127,17 @@ def _downward(source: Object, path: str) -> list[Cause]:
     return causes
 
 
-_good: ResultCache[bool] = ResultCache()
+_valid_cache: ResultCache[bool] = ResultCache()
 
 
 def _projected(source: Object, path: str) -> list[Cause]:
-    """Validates a projected source. Valid ones are cached, because nearly every pod has the same service account
-    volume.
-    """
-    key = _good.key_of("projected", source)
-    if _good.find(key):
+    """Validates a projected source. Caches valid ones, because nearly every pod has the same service account volume."""
+    key = _valid_cache.key_of("projected", source)
+    if _valid_cache.find(key):
         return []
     causes = _check_projected(source, path)
     if not causes:
-        _good.keep(key, True)
+        _valid_cache.keep(key, True)
     return causes
 
 
@@ -160,10 +157,10 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
                 causes += _downward(projection, f"{where}.{kind}")
             else:
                 causes += each(projection.get("items"), f"{where}.{kind}.items", _item)
-            for place in filter(None, [item.get("path") for item in projection.get("items") or ()]):
-                if place in paths:
-                    causes.append(invalid(path, projection.get("name", place), "conflicting duplicate paths"))
-                paths.add(place)
+            for item_path in filter(None, [item.get("path") for item in projection.get("items") or ()]):
+                if item_path in paths:
+                    causes.append(invalid(path, projection.get("name", item_path), "conflicting duplicate paths"))
+                paths.add(item_path)
         if len(given) > 1:
             causes.append(forbidden(where, "may not specify more than 1 volume type per source"))
     return causes
@@ -173,14 +170,14 @@ _PROJECTIONS = ("secret", "configMap", "downwardAPI", "serviceAccountToken", "cl
 
 
 def _token(projection: Object, path: str, volume_path: str) -> list[Cause]:
-    seconds, place = projection.get("expirationSeconds", 3600), projection.get("path", "")
+    seconds, item_path = projection.get("expirationSeconds", 3600), projection.get("path", "")
     causes: list[Cause] = []
     if seconds < 600:
         causes.append(invalid(f"{path}.expirationSeconds", seconds, "may not specify a duration less than 10 minutes"))
     if seconds > 2**32:
         why = "may not specify a duration larger than 2^32 seconds"
         causes.append(invalid(f"{path}.expirationSeconds", seconds, why))
-    return causes + (file_path(place, f"{volume_path}.path") if place else [missing(f"{volume_path}.path")])
+    return causes + (file_path(item_path, f"{volume_path}.path") if item_path else [missing(f"{volume_path}.path")])
 
 
 # Files and disks ------------------------------------------------------------------------------------------------------
@@ -217,8 +214,8 @@ def _host_path(source: Object, path: str) -> list[Cause]:
 
 
 def _nfs(source: Object, path: str) -> list[Cause]:
-    place = source.get("path", "")
-    return [] if place.startswith("/") else [invalid(f"{path}.path", place, "must be an absolute path")]
+    item_path = source.get("path", "")
+    return [] if item_path.startswith("/") else [invalid(f"{path}.path", item_path, "must be an absolute path")]
 
 
 def _partition(source: Object, path: str) -> list[Cause]:
@@ -278,8 +275,8 @@ def _quobyte(source: Object, path: str) -> list[Cause]:
     elif len(source.get("tenant", "")) > 64:
         causes.append(missing(f"{path}.tenant", "must be a UUID and may not exceed a length of 64 characters"))
     else:
-        wrong = [pair for pair in registry.split(",") if not re.fullmatch(r"([^:]*|\[.*\]):[^:]*", pair)]
-        causes += [invalid(f"{path}.registry", registry, pairs)] * len(wrong)
+        malformed = [pair for pair in registry.split(",") if not re.fullmatch(r"([^:]*|\[.*\]):[^:]*", pair)]
+        causes += [invalid(f"{path}.registry", registry, pairs)] * len(malformed)
     return causes if source.get("volume") else [*causes, missing(f"{path}.volume")]
 
 
@@ -314,7 +311,7 @@ _SECRETS = ("cinder", "storageos")
 
 
 def _secret(source: Object, path: str, is_persistent: bool) -> list[Cause]:
-    """The secret of a pod's volume is in the pod's namespace; that of a persistent volume names its namespace."""
+    """Validates a secretRef. That of a PersistentVolume needs a namespace; a pod's volume uses the pod's namespace."""
     secret, fields = source.get("secretRef"), ("name", "namespace") if is_persistent else ("name",)
     if secret is None:
         return []

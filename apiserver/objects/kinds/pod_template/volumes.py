@@ -31,7 +31,7 @@ _SOURCE_DEFAULTS: dict[str, Object] = {
 
 
 def default_volume(volume: Object) -> None:
-    """A volume without a source defaults to emptyDir."""
+    """Sets the defaults of a volume. A volume without a source becomes an emptyDir."""
     if all(key == "name" for key in volume):
         volume["emptyDir"] = {}
     for kind in ("secret", "configMap", "downwardAPI", "projected"):
@@ -54,7 +54,7 @@ def default_volume(volume: Object) -> None:
 
 
 def default_volume_source(source: Object) -> None:
-    """Defaults for the sources that persistent volumes also have."""
+    """Sets the defaults of the sources that PersistentVolumes also have."""
     if "hostPath" in source:
         source["hostPath"].setdefault("type", "")
     for kind, fields in _SOURCE_DEFAULTS.items():
@@ -70,20 +70,20 @@ def default_volume_source(source: Object) -> None:
 
 
 def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Object], list[Cause]]:
-    """Returns the valid volumes by name, and the errors of the others."""
+    """Returns the valid volumes by name, and the errors of the invalid ones."""
     causes: list[Cause] = []
     volumes: dict[str, Object] = {}
     for index, volume in enumerate(given):
         where, name = f"{path}[{index}]", volume.get("name", "")
-        wrong = validate_volume_source(volume, where)
+        errors = validate_volume_source(volume, where)
         if not name:
-            wrong.append(missing(f"{where}.name"))
+            errors.append(missing(f"{where}.name"))
         for why in check_dns1123_label(name) if name else ():
-            wrong.append(invalid(f"{where}.name", name, why))
+            errors.append(invalid(f"{where}.name", name, why))
         if name in volumes:
-            wrong.append(duplicate(f"{where}.name", name))
-        if wrong:
-            causes += wrong
+            errors.append(duplicate(f"{where}.name", name))
+        if errors:
+            causes += errors
         else:
             volumes[name] = volume
     return volumes, causes
@@ -91,7 +91,7 @@ def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Objec
 
 # Warnings -------------------------------------------------------------------------------------------------------------
 
-_OLD_SOURCES = {
+_DEPRECATED_SOURCES = {
     "photonPersistentDisk": "deprecated in v1.11, non-functional in v1.16+",
     "gitRepo": "deprecated in v1.11, and disabled by default in v1.33+",
     "scaleIO": "deprecated in v1.16, non-functional in v1.22+",
@@ -108,9 +108,9 @@ def warn_of_volumes(volumes: list[Object], path: str) -> list[str]:
     found = []
     for index, volume in enumerate(volumes):
         where = f"{path}[{index}]"
-        for kind, text in _OLD_SOURCES.items():
+        for kind, message in _DEPRECATED_SOURCES.items():
             if kind in volume:
-                found.append(f"{where}.{'storageOS' if kind == 'storageos' else kind}: {text}")
+                found.append(f"{where}.{'storageOS' if kind == 'storageos' else kind}: {message}")
         claim = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
         if claim:
             found += warn_of_claim_spec(claim.get("spec") or {}, f"{where}.ephemeral.volumeClaimTemplate.spec")

@@ -30,7 +30,7 @@ _FORBIDDEN_IN_USER = re.compile(r'["/\\:;|=,+*?<>@\[\]]')
 
 
 def _containers(spec: Object, path: str) -> Iterator[tuple[Object, str]]:
-    """(security context, its path) of each container."""
+    """Yields the security context of each container, with its field path."""
     for field in ("initContainers", "containers", "ephemeralContainers"):
         for index, container in enumerate(spec.get(field) or ()):
             yield container.get("securityContext") or {}, f"{path}.{field}[{index}].securityContext"
@@ -43,8 +43,8 @@ def validate_os(spec: Object, path: str) -> list[Cause]:
     contexts = ((spec.get("securityContext") or {}, where), *_containers(spec, path))
     if name == "linux":
         return [
-            forbidden(f"{place}.windowsOptions", "windows options cannot be set for a linux pod")
-            for context, place in contexts
+            forbidden(f"{context_path}.windowsOptions", "windows options cannot be set for a linux pod")
+            for context, context_path in contexts
             if context.get("windowsOptions") is not None
         ]
     if name != "windows":
@@ -52,23 +52,23 @@ def validate_os(spec: Object, path: str) -> list[Cause]:
     given = [field for field in ("hostPID", "hostIPC") if spec.get(field)]
     given += [field for field in ("hostUsers", "shareProcessNamespace") if spec.get(field) is not None]
     causes += [forbidden(f"{path}.{field}", _NOT_FOR_WINDOWS) for field in given]
-    for context, place in contexts:
-        fields = _POD_CONTEXT_FIELDS if place == where else _CONTEXT_FIELDS
+    for context, context_path in contexts:
+        fields = _POD_CONTEXT_FIELDS if context_path == where else _CONTEXT_FIELDS
         given = [field for field in fields if context.get(field) not in (None, [])]
-        causes += [forbidden(f"{place}.{field}", _NOT_FOR_WINDOWS) for field in given]
+        causes += [forbidden(f"{context_path}.{field}", _NOT_FOR_WINDOWS) for field in given]
     return causes
 
 
 def validate_host_process(spec: Object, path: str) -> list[Cause]:
-    """If one container of a Windows pod is a HostProcess container, all must be, and the pod needs hostNetwork."""
+    """Validates that either no container or every container is a HostProcess container, which requires hostNetwork."""
     shared = ((spec.get("securityContext") or {}).get("windowsOptions") or {}).get("hostProcess")
     causes: list[Cause] = []
     found: list[bool] = []
-    for context, place in _containers(spec, path):
+    for context, context_path in _containers(spec, path):
         own = (context.get("windowsOptions") or {}).get("hostProcess")
         if None not in (shared, own) and own != shared:
             why = f"pod hostProcess value must be identical if both are specified, was {str(shared).lower()}"
-            causes.append(invalid(f"{place}.windowsOptions.hostProcess", own, why))
+            causes.append(invalid(f"{context_path}.windowsOptions.hostProcess", own, why))
         found.append(bool(shared if own is None else own))
     if any(found):
         if not all(found):
@@ -94,15 +94,15 @@ def validate_windows_options(options: Object, path: str) -> list[Cause]:
     return causes if user is None else causes + check_all(user, f"{path}.runAsUserName", _check_user)
 
 
-def _check_user(text: str) -> list[str]:
-    """The rule for "USER" or "DOMAIN\\USER"."""
-    if not text:
+def _check_user(name: str) -> list[str]:
+    """Returns the errors of a runAsUserName, which is "USER" or "DOMAIN\\USER"."""
+    if not name:
         return ["runAsUserName cannot be an empty string"]
-    if any(ord(char) < 32 or ord(char) == 127 for char in text):
+    if any(ord(char) < 32 or ord(char) == 127 for char in name):
         return ["runAsUserName cannot contain control characters"]
-    if text.count("\\") > 1:
+    if name.count("\\") > 1:
         return ["runAsUserName cannot contain more than one backslash"]
-    domain, slash, user = text.rpartition("\\")
+    domain, slash, user = name.rpartition("\\")
     problems = []
     if len(domain) >= _MAX_DOMAIN:
         problems.append(f"runAsUserName's Domain length must be under {_MAX_DOMAIN} characters")

@@ -1,1 +1,4 @@
-"""policy/v1: PodDisruptionBudget (PDB)."""
+"""policy/v1: PodDisruptionBudget (PDB).
+
+Upstream: pkg/apis/policy.
+"""

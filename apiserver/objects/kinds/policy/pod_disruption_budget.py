@@ -26,14 +26,14 @@ def _default(pdb: Object) -> None:
 
 def _validate(pdb: Object) -> list[Cause]:
     spec = pdb.get("spec") or {}
-    least, most = spec.get("minAvailable"), spec.get("maxUnavailable")
+    min_available, max_unavailable = spec.get("minAvailable"), spec.get("maxUnavailable")
     causes: list[Cause] = []
-    if least is not None and most is not None:
+    if min_available is not None and max_unavailable is not None:
         shown = as_go_struct(
             spec, minAvailable=None, selector=None, maxUnavailable=None, unhealthyPodEvictionPolicy=None
         )
         causes.append(invalid("spec", shown, "minAvailable and maxUnavailable cannot be both set"))
-    for field, value in (("minAvailable", least), ("maxUnavailable", most)):
+    for field, value in (("minAvailable", min_available), ("maxUnavailable", max_unavailable)):
         causes += int_or_percent(value, f"spec.{field}") + at_most_100_percent(value, f"spec.{field}")
     causes += label_selector(spec.get("selector"), "spec.selector")
     policy, policies = spec.get("unhealthyPodEvictionPolicy"), enum("v1.UnhealthyPodEvictionPolicyType")

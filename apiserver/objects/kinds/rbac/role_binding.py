@@ -26,7 +26,7 @@ def default_binding(binding: Object) -> None:
 
 
 def validate_binding(binding: Object, kinds: tuple[str, ...], *, namespaced: bool) -> Causes:
-    """Validates a RoleBinding or ClusterRoleBinding. kinds: the allowed kinds of roleRef."""
+    """Validates a RoleBinding or ClusterRoleBinding. `kinds` lists the kinds that roleRef may have."""
     role = binding.get("roleRef") or {}
     if role.get("apiGroup", "") != _GROUP:
         yield not_supported("roleRef.apiGroup", role.get("apiGroup", ""), (_GROUP,))
@@ -56,7 +56,7 @@ def _validate_subject(subject: Object, path: str, namespaced: bool) -> list[Caus
 
 
 def validate_binding_update(binding: Object, old: Object) -> list[Cause]:
-    """The role of a binding cannot change."""
+    """Rejects a change of roleRef."""
     role = binding.get("roleRef") or {}
     if role == (old.get("roleRef") or {}):
         return []

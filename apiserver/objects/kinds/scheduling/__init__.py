@@ -1,1 +1,4 @@
-"""scheduling.k8s.io/v1: priorities of pods."""
+"""scheduling.k8s.io/v1: PriorityClass.
+
+Upstream: pkg/apis/scheduling.
+"""

@@ -21,10 +21,10 @@ def _validate(priority_class: Object) -> Causes:
     name, value = priority_class["metadata"].get("name", ""), priority_class.get("value", 0)
     if name.startswith("system-"):
         if _SYSTEM_PRIORITIES.get(name) != value:
-            known = f"value of {name} PriorityClass must be {_SYSTEM_PRIORITIES.get(name)}"
-            why = known if name in _SYSTEM_PRIORITIES else f"{name} is not a known system priority class"
-            text = "priority class names with 'system-' prefix are reserved for system use only"
-            yield forbidden("metadata.name", f"{text}. error: {why}")
+            mismatch = f"value of {name} PriorityClass must be {_SYSTEM_PRIORITIES.get(name)}"
+            why = mismatch if name in _SYSTEM_PRIORITIES else f"{name} is not a known system priority class"
+            message = "priority class names with 'system-' prefix are reserved for system use only"
+            yield forbidden("metadata.name", f"{message}. error: {why}")
     elif value > _MAX_USER_PRIORITY:
         yield forbidden("value", f"maximum allowed value of a user defined priority is {_MAX_USER_PRIORITY}")
     yield from choice(priority_class.get("preemptionPolicy"), "preemptionPolicy", enum("v1.PreemptionPolicy"))

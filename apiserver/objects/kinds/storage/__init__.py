@@ -1,1 +1,4 @@
-"""storage.k8s.io/v1: StorageClass, VolumeAttachment, VolumeAttributesClass and the CSI kinds."""
+"""storage.k8s.io/v1: StorageClass, VolumeAttachment, VolumeAttributesClass and the CSI kinds.
+
+Upstream: pkg/apis/storage.
+"""

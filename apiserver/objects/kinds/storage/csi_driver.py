@@ -31,8 +31,8 @@ def _validate(driver: Object) -> Causes:
     if in_secrets is not None and not requests:
         why = "serviceAccountTokenInSecrets is set but no tokenRequests are specified"
         yield invalid("spec.serviceAccountTokenInSecrets", in_secrets, why)
-    wrong = [mode for mode in spec.get("volumeLifecycleModes") or () if mode not in _MODES]
-    yield from (not_supported("spec.volumeLifecycleModes", mode, _MODES) for mode in wrong)
+    unsupported = [mode for mode in spec.get("volumeLifecycleModes") or () if mode not in _MODES]
+    yield from (not_supported("spec.volumeLifecycleModes", mode, _MODES) for mode in unsupported)
     period = spec.get("nodeAllocatableUpdatePeriodSeconds")
     if period is not None and period < 10:
         yield invalid("spec.nodeAllocatableUpdatePeriodSeconds", period, "must be greater than or equal to 10 seconds")
@@ -42,8 +42,8 @@ def _warn(driver: Object, old: Object | None) -> list[str]:
     spec = driver.get("spec") or {}
     if not spec.get("tokenRequests") or spec.get("serviceAccountTokenInSecrets") is not None:
         return []
-    text = "if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes"
-    return [f"spec.serviceAccountTokenInSecrets is unset; {text}"]
+    message = "if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes"
+    return [f"spec.serviceAccountTokenInSecrets is unset; {message}"]
 
 
 def _audiences(requests: list[Object] | None) -> str:

@@ -16,7 +16,7 @@ from apiserver.objects.meta import Object, duplicate, invalid, missing
 
 
 def _default(node: Object) -> None:
-    """A node without drivers has an explicit null."""
+    """Sets `drivers` to an explicit null if the node has none."""
     spec = node.setdefault("spec", {})
     if not spec.get("drivers"):
         spec["drivers"] = None
@@ -42,11 +42,11 @@ def _validate(node: Object) -> list[Cause]:
 
 
 def _validate_update(node: Object, old: Object) -> Causes:
-    """The data of a registered driver cannot change, except for `allocatable`."""
+    """Rejects changes of a registered driver, except for `allocatable`."""
     before = {driver.get("name"): driver for driver in (old.get("spec") or {}).get("drivers") or ()}
     for index, driver in enumerate((node.get("spec") or {}).get("drivers") or ()):
-        known = before.get(driver.get("name"))
-        if known is not None and {**driver, "allocatable": 0} != {**known, "allocatable": 0}:
+        previous = before.get(driver.get("name"))
+        if previous is not None and {**driver, "allocatable": 0} != {**previous, "allocatable": 0}:
             yield invalid(f"spec.drivers[{index}]", driver, "field is immutable")
 
 

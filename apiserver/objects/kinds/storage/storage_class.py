@@ -27,13 +27,13 @@ def _validate(storage_class: Object) -> list[Cause]:
     terms = storage_class.get("allowedTopologies") or []
     for index, term in enumerate(terms):
         keys: set[str] = set()
-        for place, expression in enumerate(term.get("matchLabelExpressions") or ()):
-            where, key = f"allowedTopologies[{index}].matchLabelExpressions[{place}]", expression.get("key", "")
+        for position, expression in enumerate(term.get("matchLabelExpressions") or ()):
+            where, key = f"allowedTopologies[{index}].matchLabelExpressions[{position}]", expression.get("key", "")
             if not expression.get("values"):
                 causes.append(missing(f"{where}.values"))
             values: set[str] = set()
-            for spot, value in enumerate(expression.get("values") or ()):
-                causes += unique(value, f"{where}.values[{spot}]", values)
+            for value_index, value in enumerate(expression.get("values") or ()):
+                causes += unique(value, f"{where}.values[{value_index}]", values)
             causes += label_name(key, f"{where}.key") + unique(key, f"{where}.key", keys)
         # Kubernetes also compares each term with as many empty ones as there are terms.
         same = [_topology(other) for other in terms[:index]] + [{}] * len(terms)
@@ -43,7 +43,7 @@ def _validate(storage_class: Object) -> list[Cause]:
 
 
 def _topology(term: Object) -> dict[str, set[str]]:
-    """{key: its values}"""
+    """Returns the set of values for each key of a topology term."""
     return {each.get("key", ""): set(each.get("values") or ()) for each in term.get("matchLabelExpressions") or ()}
 
 
@@ -67,16 +67,16 @@ def _validate_update(storage_class: Object, old: Object) -> Causes:
 
 def _warn(storage_class: Object, old: Object | None) -> list[str]:
     return [
-        f"allowedTopologies[{place}].matchLabelExpressions[{index}].key: {expression['key']} is "
+        f"allowedTopologies[{position}].matchLabelExpressions[{index}].key: {expression['key']} is "
         f"{deprecated_label_warning(expression['key'])}"
-        for place, term in enumerate(storage_class.get("allowedTopologies") or ())
+        for position, term in enumerate(storage_class.get("allowedTopologies") or ())
         for index, expression in enumerate(term.get("matchLabelExpressions") or ())
         if deprecated_label_warning(expression.get("key", ""))
     ]
 
 
 def name_and_default(*annotations: str) -> Cell:
-    """A NAME column that marks the default class. annotations: those that make a class the default."""
+    """Returns a NAME column that appends "(default)" if one of `annotations` is "true"."""
 
     def value(obj: Object, now: float) -> str:
         values = obj["metadata"].get("annotations") or {}

@@ -42,12 +42,12 @@ MINIMAL = {body["kind"]: body for body in map(json.loads, _NEWER)} | MINIMAL
 
 
 def ago(seconds: float) -> str:
-    """The time this many seconds before NOW, the time at which table rows are computed."""
+    """Returns the time this many seconds before NOW, the time at which table rows are computed."""
     return format_time(NOW - seconds)
 
 
 def find(name: str) -> Resource:
-    """name: "batch/v1 jobs"."""
+    """Returns the resource with this name, such as "batch/v1 jobs"."""
     group_version, plural = name.split()
     group, _, version = group_version.rpartition("/")
     resource = catalog.find(group, version, plural)
@@ -63,7 +63,7 @@ def find_kind(body: Object) -> Resource:
 
 
 def error_texts(causes: Iterable[Cause]) -> list[str]:
-    """The errors as "field: message"."""
+    """Formats the errors as "field: message"."""
     return [f"{cause.field}: {cause.message}" if cause.field else cause.message for cause in causes]
 
 
@@ -71,7 +71,10 @@ def error_texts(causes: Iterable[Cause]) -> list[str]:
 
 
 class Case(NamedTuple):
-    """A case of `validation`. base: the name of the minimal object. created_with, updated_with: changes of it, (path, value)."""
+    """A case of `validation`.
+
+    `base` names the minimal object. `created_with` and `updated_with` are changes of it, as (path, value).
+    """
 
     line: int
     base: str
@@ -84,11 +87,12 @@ _UNSET = object()
 
 
 def validation(text: str) -> Callable[[Case], None]:
-    """A test of validation. Each paragraph of the text is a case:
+    """Returns a test of validation. Each paragraph of the text is a case:
 
         Deployment                          creates the minimal Deployment of testdata/golden_defaults.json
         spec.replicas = -1                  with this field changed; "unset PATH" removes a field
-        then spec.selector = {…}            updates the object (if all these fields are in the status: updates its status)
+        then spec.selector = {…}            updates the object (if all these fields are in the status: updates its
+                                            status)
         > spec.replicas: Invalid value: …   expects this error; without any, the object must be valid
 
     The errors are those of Kubernetes. If one ends in "…", only its beginning is compared.
@@ -157,12 +161,14 @@ def _change(obj: Any, path: str, value: Any) -> None:
 
 
 def _shorten(error: str, expected: list[str]) -> str:
-    """The error as it is written in `expected`, if that has only its beginning and "…"."""
+    """Returns the error as `expected` abbreviates it with "…", or else unchanged."""
     return next((text for text in expected if text.endswith("…") and error.startswith(text[:-1])), error)
 
 
 def decoded(resource: Resource, body: Object, namespace: str = "golden") -> Object:
-    """The object as validation gets it: in the stored version, with defaults and the fields that admission sets."""
+    """Returns the object as validation gets it: in the stored version, with defaults and the fields that admission
+    sets.
+    """
     obj = resource.to_hub(decode_body(resource, json.dumps(body).encode(), field_validation="Strict").obj)
     obj["metadata"].setdefault("uid", "00000000-0000-4000-8000-000000000000")
     if resource.namespaced:
@@ -174,7 +180,7 @@ def decoded(resource: Resource, body: Object, namespace: str = "golden") -> Obje
 
 
 def accepted(text: str) -> Callable[[Object], None]:
-    """A test that these objects, which are typical for real clusters, are valid. text: YAML documents."""
+    """Returns a test that these YAML documents, which are typical for real clusters, are valid."""
     bodies = list(yaml.safe_load_all(text))
 
     @pytest.mark.parametrize("body", bodies, ids=lambda body: body["metadata"]["name"])
@@ -189,7 +195,7 @@ def accepted(text: str) -> Callable[[Object], None]:
 
 
 def problems(name: str, body: Object) -> list[str]:
-    """The validation errors of a new object, as "field: message"."""
+    """Returns the validation errors of a new object, as "field: message"."""
     resource = find(name)
     obj = decoded(resource, {"metadata": {"name": "x"}, **deep_copy(body)})
     resource.prepare_create(obj)
@@ -200,7 +206,7 @@ def problems(name: str, body: Object) -> list[str]:
 
 
 def defaults(name: str, *cases: tuple[str, Any, Any]) -> Callable[[str, Any, Any], None]:
-    """A test of defaults. Cases: the path of a field, the value that is sent (None: none), and the value with defaults."""
+    """Returns a test of defaults. A case is a field's path, the value sent (None omits it) and the defaulted value."""
 
     @pytest.mark.parametrize(("path", "sent", "expected"), cases)
     def test(path: str, sent: Any, expected: Any) -> None:
@@ -221,7 +227,10 @@ def defaulted(name: str, obj: Object) -> Object:
 
 
 def rows(name: str, *cases: tuple[Object, list[Any]]) -> Callable[[Object, list[Any]], None]:
-    """A test of table rows. Cases: an object, and its cells in `kubectl get` without `-o wide`. It is named x and 5 minutes old."""
+    """Returns a test of table rows. A case is an object and its cells in `kubectl get` without `-o wide`.
+
+    The object is named x and is 5 minutes old.
+    """
 
     @pytest.mark.parametrize(("obj", "expected"), cases)
     def test(obj: Object, expected: list[Any]) -> None:
@@ -232,13 +241,13 @@ def rows(name: str, *cases: tuple[Object, list[Any]]) -> Callable[[Object, list[
 
 
 def cells(name: str, obj: Object) -> list[Any]:
-    """The cells of an object in `kubectl get -o wide`."""
+    """Returns the cells of an object in `kubectl get -o wide`."""
     metadata = {"name": "x", "creationTimestamp": ago(300), **obj.get("metadata", {})}
     return find(name).row({**obj, "metadata": metadata}, NOW)
 
 
 def warnings(name: str, *cases: tuple[Object, list[str]]) -> Callable[[Object, list[str]], None]:
-    """A test of warnings. Cases: a new object, and the warnings that the client gets."""
+    """Returns a test of warnings. A case is a new object and the warnings that the client gets."""
 
     @pytest.mark.parametrize(("obj", "texts"), cases)
     def test(obj: Object, texts: list[str]) -> None:
@@ -253,7 +262,7 @@ def warnings(name: str, *cases: tuple[Object, list[str]]) -> Callable[[Object, l
 
 
 def create(resource: Resource, body: Object) -> Object:
-    """The object as it is stored after a create request. It must be valid."""
+    """Returns the object as it is stored after a create request. It must be valid."""
     obj = decode_body(resource, encode(body)).obj
     obj["metadata"].setdefault("name", "x")
     if resource.namespaced:

@@ -33,7 +33,7 @@ REPLACEMENTS = st.sampled_from(
 
 
 def _places(value: Any) -> list[tuple[Any, Any]]:
-    """Every list or object inside a value, with each of its indexes or keys."""
+    """Returns every list or object inside a value, with each of its indexes or keys."""
     found: list[tuple[Any, Any]] = []
     if isinstance(value, dict):
         found += [(value, key) for key in value]

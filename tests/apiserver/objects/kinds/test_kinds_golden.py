@@ -29,7 +29,7 @@ def _params(interactions: list[Any]) -> list[Any]:
 
 
 def _resource(path: str) -> tuple[Resource, str]:
-    """The resource and namespace of a collection's URL."""
+    """Returns the resource and namespace of a collection's URL."""
     steps = urlsplit(path).path.strip("/").split("/")
     group, version, rest = ("", steps[1], steps[2:]) if steps[0] == "api" else (steps[1], steps[2], steps[3:])
     namespace = ""
@@ -41,7 +41,7 @@ def _resource(path: str) -> tuple[Resource, str]:
 
 
 def _admitted(resource: Resource, obj: dict[str, Any]) -> dict[str, Any]:
-    """The object as validation gets it: admission has already set the service account."""
+    """Returns the object as validation gets it: admission has already set the service account."""
     if resource.plural != "pods":
         return obj
     return {**obj, "spec": {"serviceAccountName": "default", **obj["spec"]}}
@@ -122,7 +122,7 @@ def _remove_protection(volume: dict[str, Any]) -> None:
 
 
 def _remove_time(volume: dict[str, Any]) -> None:
-    """The time of the request."""
+    """The server sets the time of the request."""
     del volume["status"]["lastPhaseTransitionTime"]
 
 
@@ -138,7 +138,7 @@ REGISTRY_METADATA = ("uid", "creationTimestamp", "generation")
 
 
 def _uid(response: dict[str, Any]) -> str:
-    """The uid of a job, which its labels and selector contain; "" for other kinds."""
+    """Returns the uid of a job, which its labels and selector contain; "" for other kinds."""
     labels = response["metadata"].get("labels") or {}
     return str(labels.get("batch.kubernetes.io/controller-uid", ""))
 

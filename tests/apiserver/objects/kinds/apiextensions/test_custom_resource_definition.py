@@ -19,7 +19,7 @@ NOW = "2026-01-01T00:00:00Z"
 
 
 def created(body: Any) -> Any:
-    """The CRD as it is stored after a create request."""
+    """Returns the CRD as it is stored after a create request."""
     body = deep_copy(body)
     decode_object(body, CRDS.schema, "v1", "CustomResourceDefinition")
     CRDS.defaults(body)
@@ -160,7 +160,7 @@ def test_schemas_of_list_items_are_decoded_strictly():
 
 
 def update_errors(old: Any, **spec: Any) -> list[str]:
-    """The errors of an update that changes these fields of the spec."""
+    """Returns the errors of an update that changes these fields of the spec."""
     body = deep_copy(old)
     body["spec"].update(spec)
     CRDS.prepare_update(body, old)
@@ -189,7 +189,7 @@ def test_updates_reject_only_new_errors_of_a_schema():
     old["status"] = accept_names(old, Names(), NOW)
     assert update_errors(old, names={**old["spec"]["names"], "shortNames": ["w"]}) == []
     worse = with_schema(spec={"properties": {"a": {"type": "string"}, "b": {}}})["spec"]["versions"]
-    assert [text.partition(":")[0] for text in update_errors(old, versions=worse)] == [
+    assert [error.partition(":")[0] for error in update_errors(old, versions=worse)] == [
         "spec.validation.openAPIV3Schema.properties[spec].properties[b].type"
     ]
 

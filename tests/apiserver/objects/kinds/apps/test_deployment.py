@@ -137,7 +137,7 @@ def test_scale():
     assert [cause.field for cause in validate_scale(deployments, scale)] == ["spec.replicas"]
 
 
-def test_warnings_of_the_template_come_only_if_it_changes():
+def test_template_warnings_are_returned_only_if_it_changes():
     warn = find("apps/v1 deployments").warn
     assert warn is not None
     deployment = {
@@ -149,12 +149,12 @@ def test_warnings_of_the_template_come_only_if_it_changes():
             }
         },
     }
-    text = (
+    warning = (
         "spec.template.metadata.annotations[container.apparmor.security.beta.kubernetes.io/c]: deprecated since v1.30; "
         'use the "appArmorProfile" field instead'
     )
-    assert warn(deployment, None) == [text]
-    assert warn(deployment, {"metadata": {"generation": 1}}) == [text]
+    assert warn(deployment, None) == [warning]
+    assert warn(deployment, {"metadata": {"generation": 1}}) == [warning]
     assert warn(deployment, {"metadata": {"generation": 2}}) == []
 
 

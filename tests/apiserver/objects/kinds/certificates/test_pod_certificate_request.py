@@ -18,7 +18,7 @@ NOBODY = x509.Name([])
 
 
 def request_of(key: Any) -> str:
-    """A PKCS #10 request as kubelets make it: without a subject."""
+    """Returns a PKCS #10 request without a subject, as kubelets create it."""
     signed_with = None if isinstance(key, ed25519.Ed25519PrivateKey) else SHA256()
     request = x509.CertificateSigningRequestBuilder(NOBODY).sign(key, signed_with)
     return b64encode(request.public_bytes(Encoding.DER)).decode()
@@ -87,7 +87,7 @@ test_rows = rows(
 BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def _text(hours: float) -> str:
+def _timestamp(hours: float) -> str:
     return (BEGIN + timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -98,9 +98,9 @@ def _text(hours: float) -> str:
         (24, False, {}, ["leaf certificate was not issued to the requested public key"]),
         (0.5, True, {}, ["leaf certificate lifetime must be >= 1 hour"]),
         (25, True, {}, ["leaf certificate lifetime must be <= spec.maxExpirationSeconds (86400)"]),
-        (24, True, {"notAfter": _text(23)}, ["must be set to the NotAfter time encoded in the leaf certificate"]),
-        (24, True, {"beginRefreshAt": _text(0)}, ["must be at least 10 minutes after status.notBefore"]),
-        (24, True, {"beginRefreshAt": _text(24)}, ["must be at least 10 minutes before status.notAfter"]),
+        (24, True, {"notAfter": _timestamp(23)}, ["must be set to the NotAfter time encoded in the leaf certificate"]),
+        (24, True, {"beginRefreshAt": _timestamp(0)}, ["must be at least 10 minutes after status.notBefore"]),
+        (24, True, {"beginRefreshAt": _timestamp(24)}, ["must be at least 10 minutes before status.notAfter"]),
         (24, True, {"certificateChain": ""}, ["issued certificate chain must contain at least one certificate"]),
     ],
 )
@@ -115,9 +115,9 @@ def test_an_issued_certificate_fits_its_request(
     certificate = x509.CertificateBuilder(NOBODY, NOBODY, subject, 1, BEGIN, BEGIN + timedelta(hours=hours)).sign(
         other, None
     )
-    issued = {"type": "Issued", "status": "True", "reason": "Signed", "lastTransitionTime": _text(0)}
-    times = {"notBefore": _text(0), "notAfter": _text(hours), "beginRefreshAt": _text(hours / 2)}
+    issued = {"type": "Issued", "status": "True", "reason": "Signed", "lastTransitionTime": _timestamp(0)}
+    times = {"notBefore": _timestamp(0), "notAfter": _timestamp(hours), "beginRefreshAt": _timestamp(hours / 2)}
     chain = certificate.public_bytes(Encoding.PEM).decode()
     status = {"conditions": [issued], "certificateChain": chain, **times, **changes}
     found = error_texts(requests.validate_status({**old, "status": status}, old))
-    assert [text.rpartition(": ")[2] for text in found] == errors
+    assert [error.rpartition(": ")[2] for error in found] == errors

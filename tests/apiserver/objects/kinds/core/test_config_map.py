@@ -22,7 +22,7 @@ metadata.ownerReferences = [{"apiVersion": "v1", "kind": "Event", "name": "e", "
 def test_immutable_data_cannot_change(plural: str, value: str):
     resource = find(f"v1 {plural}")
     obj = create(resource, {"metadata": {}, "data": {"a": value}, "immutable": True})
-    text = "Forbidden: field is immutable when `immutable` is set"
-    assert update(resource, obj, "data.b", value) == [f"data: {text}"]
-    assert update(resource, obj, "immutable", False) == [f"immutable: {text}"]
+    message = "Forbidden: field is immutable when `immutable` is set"
+    assert update(resource, obj, "data.b", value) == [f"data: {message}"]
+    assert update(resource, obj, "immutable", False) == [f"immutable: {message}"]
     assert update(resource, obj, "metadata.labels", {"a": "b"}) == []

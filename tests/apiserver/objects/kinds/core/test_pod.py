@@ -23,7 +23,7 @@ def _with_container(**more: Any) -> dict[str, Any]:
 
 
 def _created(**spec: Any) -> dict[str, Any]:
-    """A pod with the labels app=web and rev=2, after the hooks of a create request."""
+    """Returns a pod with the labels app=web and rev=2, after the hooks of a create request."""
     pod = _pod(containers=[dict(CONTAINER)], **spec)
     pod["metadata"]["labels"] = {"app": "web", "rev": "2"}
     pods = find("v1 pods")

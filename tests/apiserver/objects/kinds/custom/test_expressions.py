@@ -17,13 +17,13 @@ TIME, STRINGS = {"type": "string", "format": "date-time"}, {"type": "array", "it
 
 
 def _field(schema: Any, *rules: Any) -> Any:
-    """The schema of an object with one field, x, which has this schema and these rules."""
+    """Returns the schema of an object with one field, x, which has this schema and these rules."""
     listed = [{"rule": rule} if isinstance(rule, str) else rule for rule in rules]
     return {"type": "object", "properties": {"x": {**schema, "x-kubernetes-validations": listed}}}
 
 
 def _errors(schema: Any, value: Any, old: Any = None, *, is_too_expensive: bool = False) -> list[str]:
-    """The errors of a value. is_too_expensive: checks of the schema reject the rules, because of their estimated cost."""
+    """Returns the errors of a value. Set `is_too_expensive` if the rules exceed the estimated cost limit."""
     parsed = Schema(schema)
     assert bool(check_expressions(parsed, "s")) is is_too_expensive
     return error_texts(compile_rules(parsed).validate(value, old))

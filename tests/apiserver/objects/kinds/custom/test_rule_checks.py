@@ -16,7 +16,7 @@ from tests.apiserver.objects.kinds.cases import error_texts
 STRING, NUMBER = {"type": "string"}, {"type": "integer"}
 
 
-def text(max_length: int) -> Any:
+def string(max_length: int) -> Any:
     return {"type": "string", "maxLength": max_length}
 
 
@@ -37,8 +37,8 @@ def errors(schema: Any) -> list[str]:
 
 
 def messages(message: int, part: int) -> Any:
-    """Up to 20 messages, each with a part that it must not contain. message, part: their maximum lengths."""
-    return array(with_rule(struct(message=text(message), part=text(part)), "!self.message.contains(self.part)"), 20)
+    """Returns a schema of up to 20 messages, each with a forbidden substring. The arguments are maximum lengths."""
+    return array(with_rule(struct(message=string(message), part=string(part)), "!self.message.contains(self.part)"), 20)
 
 
 @pytest.mark.parametrize(
@@ -48,10 +48,10 @@ def messages(message: int, part: int) -> Any:
         messages(1024, 1024),
         with_rule(STRING, "self.matches('^[a-z]+$') && self.size() < 10"),
         with_rule(array(STRING), "self.size() > 0 && self == oldSelf"),
-        with_rule({"type": "object", "additionalProperties": text(63), "maxProperties": 4096}, "self.all(key, !key.contains('*'))"),
-        with_rule(array(struct(cidr=text(43)), 400),
+        with_rule({"type": "object", "additionalProperties": string(63), "maxProperties": 4096}, "self.all(key, !key.contains('*'))"),
+        with_rule(array(struct(cidr=string(43)), 400),
               "!self.exists(i, self.exists(j, i != j && cidr(i.cidr).containsCIDR(j.cidr)))"),
-        with_rule(array(struct(name=text(63)), 10), "self.all(a, self.exists_one(b, a.name == b.name))"),
+        with_rule(array(struct(name=string(63)), 10), "self.all(a, self.exists_one(b, a.name == b.name))"),
         with_rule(struct(a=NUMBER, b=NUMBER), "self.a < self.b", messageExpression="'a=%d b=%d'.format([self.a, self.b])"),
         array(with_rule(struct(kind=STRING, name=STRING), "self.kind != '' || self.name != ''")),
         with_rule({"x-kubernetes-int-or-string": True}, "self == oldSelf"),
@@ -81,7 +81,7 @@ def test_expensive_rules_are_rejected():
 
 
 KEYS = {"type": "object", "additionalProperties": NUMBER, "maxProperties": 128}
-ITEMS = array(text(50), 128)
+ITEMS = array(string(50), 128)
 PATTERN = "'^[a-z]([-a-z0-9]*[a-z0-9])?$'"
 
 
@@ -106,9 +106,9 @@ PATTERN = "'^[a-z]([-a-z0-9]*[a-z0-9])?$'"
     ],
 )
 def test_estimates_equal_those_of_kubernetes(schema: Any, rule: str, factor: float | None):
-    """factor: by which kube-apiserver 1.34.3 found the rule too expensive; None: more than 100.
+    """`factor` is by how much kube-apiserver 1.34.3 found the rule too expensive; None means more than 100.
 
-    The length of keys is unknown to it, and counts as 0. Items of a list that the rule has made are as long as `self`.
+    It counts the length of keys as 0. Items of a list that the rule has built are as long as `self`.
     """
     rule = rule.replace("PATTERN", PATTERN)
     (found, *_) = errors(array(struct(ports=with_rule(schema, rule)), 30_000))

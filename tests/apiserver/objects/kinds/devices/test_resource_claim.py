@@ -104,7 +104,7 @@ DEVICE = {"driver": "gpu.example.com", "pool": "node-0", "device": "gpu-0"}
 
 
 def change_status(before, after, **metadata):
-    """The status and the errors of a write to /status."""
+    """Returns the status and the errors of a write to /status."""
     claim = create(CLAIMS, {"spec": {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "d"}}]}}})
     claim["metadata"] |= metadata
     old, new = {**claim, "status": before}, {**deep_copy(claim), "status": deep_copy(after)}
@@ -115,7 +115,7 @@ def change_status(before, after, **metadata):
 def test_an_allocation_names_requests_and_devices():
     assert change_status({}, {"allocation": ALLOCATION, "reservedFor": [POD]})[1] == []
     wrong = {"request": "x", "driver": "gpu.example.com", "pool": "a//b", "device": "gpu-0", "shareID": "1"}
-    assert [text[:70] for text in change_status({}, {"allocation": {"devices": {"results": [wrong]}}})[1]] == [
+    assert [error[:70] for error in change_status({}, {"allocation": {"devices": {"results": [wrong]}}})[1]] == [
         'status.allocation.devices.results[0].request: Invalid value: "x": must',
         'status.allocation.devices.results[0].pool: Invalid value: "": a lowerc',
         'status.allocation.devices.results[0].shareID: Invalid value: "1": erro',

@@ -117,7 +117,7 @@ def test_fields_of_disabled_feature_gates_are_dropped():
 
 
 def test_a_missing_quantity_is_zero():
-    """So that readers can rely on the field, as with kube-apiserver."""
+    """Readers can rely on the field, as with kube-apiserver."""
     counters = {"counterSet": "s", "counters": {"a": {}}}
     body = _slice([{"name": "a", "capacity": {"a": {}}, "consumesCounters": [counters]}])
     [device] = create(find(SLICES), body)["spec"]["devices"]

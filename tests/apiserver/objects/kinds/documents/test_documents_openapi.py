@@ -46,7 +46,7 @@ def custom(schema: dict[str, Any] | None = None, version: str = "v1") -> Resourc
 
 
 def references(value: Any) -> Iterator[str]:
-    """The names of all schemas that a document refers to."""
+    """Yields the names of all schemas that a document refers to."""
     if isinstance(value, dict):
         if isinstance(value.get("$ref"), str):  # JSONSchemaProps has a property named $ref
             yield value["$ref"].rpartition("/")[2]
@@ -135,7 +135,7 @@ def test_plain_schemas_are_published_as_they_are(dialect: str):
 
 
 def test_each_field_of_metadata_has_a_description():
-    """Also without kubernetes-validate, because `kubectl explain` shows them for custom resources."""
+    """This holds without kubernetes-validate, because `kubectl explain` shows them for custom resources."""
     metadata = json.loads(openapi_v2_document(catalog).body)["definitions"][
         "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
     ]

@@ -94,7 +94,7 @@ def test_pods_without_pod_level_resources_get_none():
 
 
 def test_many_containers_and_resources_are_summed_in_linear_time():
-    """For each resource and container together, this would take minutes."""
+    """A quadratic algorithm would take minutes."""
     containers = [{"name": f"c{number}"} for number in range(3000)]
     requests = {f"example.com/{number}": "1Ki" for number in range(15_000)}
     spec = {"containers": [*containers, {"name": "last", "resources": {"requests": requests}}]}

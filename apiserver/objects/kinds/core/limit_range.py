@@ -6,9 +6,9 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 from __future__ import annotations
 
 from apiserver.errors import Causes
-from apiserver.objects.limit_types.declare import declare
-from apiserver.objects.limit_types.fields import label_name, unique
-from apiserver.objects.limit_types.resource_lists import container_resource_name, resource_name
+from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.fields import label_name, unique
+from apiserver.objects.kinds.resource_lists import container_resource_name, resource_name
 from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_quantity
 
 _TYPES = ("Container", "PersistentVolumeClaim", "Pod")

@@ -9,12 +9,12 @@ from collections.abc import Callable
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.fields import as_go_struct
+from apiserver.objects.kinds.resource_lists import is_standard_for_quota, quota_resource_name, resource_list
+from apiserver.objects.kinds.strategy import default_spec, empty_status
+from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, invalid, missing
-from apiserver.objects.names.declare import declare
-from apiserver.objects.names.fields import as_go_struct
-from apiserver.objects.names.resource_lists import is_standard_for_quota, quota_resource_name, resource_list
-from apiserver.objects.names.strategy import default_spec, empty_status
-from apiserver.objects.names.tables import AGE, NAME, column, table_of
 
 _SCOPES = (
     "Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "PriorityClass", "CrossNamespacePodAffinity",

@@ -5,8 +5,10 @@
     auth, authUsers, authRoles                 members, members_removed, cluster
     meta           applied index, voters, compacted revision
 
-It is written in steps while the state is in use: versions never change, and the store frees nothing meanwhile. Everything small
-is copied at the beginning.
+The file is written incrementally while the state is in use: versions are immutable, and the store frees nothing
+meanwhile. The small buckets are copied at the start.
+
+Upstream: server/storage/schema (the buckets).
 """
 
 from __future__ import annotations
@@ -31,7 +33,10 @@ STORAGE_VERSION: Final = b"3.6.0"
 
 
 class Backup:
-    """Call `step` until it returns False; the joined `chunks` are the file. Call `close` in any case."""
+    """Writes a snapshot file incrementally.
+
+    Call `step` until it returns False; the joined `chunks` are then the file. Always call `close`.
+    """
 
     def __init__(self, state: State, applied_index: int, term: int) -> None:
         self._state = state
@@ -74,8 +79,8 @@ class Backup:
             if found is None:
                 yield None
                 continue
-            place, kv = found
-            key = REVISION.pack(kv.mod_revision, b"_", place)
+            sub_revision, kv = found
+            key = REVISION.pack(kv.mod_revision, b"_", sub_revision)
             if kv.version:
                 yield key, kv.wire
             else:

@@ -1,4 +1,7 @@
-"""Configuration of a member, and the records of the members of its cluster."""
+"""Configuration of a member, and the records of the members of its cluster.
+
+Upstream: server/config (ServerConfig) and server/etcdserver/api/membership.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from typing import NamedTuple
 
 
 class MemberRecord(NamedTuple):
-    """A member as the others know it. It publishes client_urls and name itself once it runs."""
+    """A member as its peers see it. It publishes `client_urls` and `name` itself once it runs."""
 
     id: int
     name: str
@@ -20,24 +23,26 @@ class MemberRecord(NamedTuple):
 
 
 def member_id(peer_urls: Sequence[str], cluster_token: str, added_ns: int | None = None) -> int:
-    """The first 8 bytes of SHA-1 over the sorted peer URLs, the cluster token and the time at which the member was added (etcd:
-    NewMember; the first members of a cluster have no such time)."""
-    text = "".join(sorted(peer_urls)) + cluster_token + ("" if added_ns is None else str(added_ns))
-    return int.from_bytes(hashlib.sha1(text.encode()).digest()[:8], "big") or 1
+    """Returns the first 8 bytes of the SHA-1 of the sorted peer URLs, the cluster token and the time of joining.
+
+    The initial members of a cluster have no such time. Upstream: NewMember.
+    """
+    identity = "".join(sorted(peer_urls)) + cluster_token + ("" if added_ns is None else str(added_ns))
+    return int.from_bytes(hashlib.sha1(identity.encode()).digest()[:8], "big") or 1
 
 
 def cluster_id(member_ids: Sequence[int]) -> int:
-    """The first 8 bytes of SHA-1 over the sorted member ids (etcd: RaftCluster.genID)."""
+    """Returns the first 8 bytes of the SHA-1 of the sorted member ids (etcd: RaftCluster.genID)."""
     digest = hashlib.sha1(b"".join(id.to_bytes(8, "big") for id in sorted(member_ids)))
     return int.from_bytes(digest.digest()[:8], "big") or 1
 
 
 @dataclass(frozen=True, kw_only=True)
 class MemberConfig:
-    """Times are in ticks of `tick_ms` milliseconds. Raises ValueError for invalid values.
+    """The settings of a member. Times are in ticks of `tick_ms` milliseconds. Raises ValueError for invalid values.
 
-    incarnation: must differ at every start of the member, even on the same storage, so that late responses to requests of an
-    earlier run are not taken for responses to current ones.
+    `incarnation` must differ at every start of the member, even on the same storage, so that late responses to requests
+    of an earlier run are not mistaken for responses to current ones.
     """
 
     id: int
@@ -58,20 +63,20 @@ class MemberConfig:
     max_request_bytes: int = 1536 * 1024
     # Limit of requests that are waiting; further ones are rejected with "too many requests".
     max_pending_requests: int = 100_000
-    # Logs on disk: a snapshot is made after this many entries if they are twice as large as the last snapshot, so that the cost
-    # stays in proportion.
+    # With a WAL, a snapshot is taken after this many entries if they are twice as large as the last snapshot, so that
+    # the cost stays in proportion.
     snapshot_entries: int = 10_000
     # Number and size of entries that are kept for members that lag a little (etcd: --snapshot-catchup-entries).
     catch_up_entries: int = 5_000
     max_catch_up_bytes: int = 32 << 20
-    # Limit of the log's size in memory. An unfinished snapshot, which delays the removal of entries, is given up at this size.
+    # Limit of the log's size in memory. An unfinished snapshot, which delays the removal of entries, is aborted at this size.
     max_log_bytes: int = 256 << 20
     # Number of records written to a snapshot in one step: about a millisecond of work.
     snapshot_step_records: int = 1000
     # How long a snapshot is kept in memory if no member seems to need it.
     snapshot_hold_ticks: int = 20
-    # Expired leases: how often they are looked for, how many are taken at once, and how many revocations are in flight (etcd: 500
-    # ms, 500, 16). The rest waits for the next time.
+    # Expired leases: the check interval, the batch size, and the limit of revocations in flight (etcd: 500 ms, 500,
+    # 16). The rest waits for the next check.
     lease_check_ticks: int = 5
     max_expired_leases: int = 500
     max_lease_revokes: int = 16
@@ -103,11 +108,13 @@ class MemberConfig:
 
     @property
     def healthy_s(self) -> float:
-        """How long the members must have been connected before others can be added or removed: 5 s as in etcd, but at most 5
-        election timeouts, so that fast clusters change fast."""
+        """How long the members must have been connected before the membership can change.
+
+        This is 5 s as in etcd, but at most 5 election timeouts, so that clusters with short timeouts change quickly.
+        """
         return min(5.0, 5 * self.election_ticks * self.tick_ms / 1000)
 
     @property
     def min_lease_ttl_s(self) -> int:
-        """1.5 election timeouts, rounded up: 2 s at the defaults (etcd)."""
+        """The minimum lease TTL: 1.5 election timeouts, rounded up. At the defaults it is 2 s, as in etcd."""
         return max(-(-3 * self.election_ticks * self.tick_ms // 2000), 1)

@@ -1,4 +1,7 @@
-"""Disaster recovery with --force-new-cluster: makes one member the only member, with all its data."""
+"""Disaster recovery with --force-new-cluster: makes one member the only member, with all its data.
+
+Upstream: ForceNewCluster in server/etcdserver/bootstrap.go.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
     """Adds an entry to the log that removes all members but `config.id`. Call it before the member is created.
 
     All entries of the log count as committed. etcd drops the last ones if this member did not know that they were committed, but
-    clients may have been told so.
+    they may have been acknowledged to clients.
     """
     if not storage.last_index():
         return
@@ -34,7 +37,7 @@ def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
 
 
 def _replay(config: MemberConfig, storage: LogStorage) -> State:
-    """The state at the end of the log."""
+    """Replays the snapshot and the whole log, and returns the resulting state."""
     store = Store()
     state = State(store, Lessor(), WatchHub(store))
     snapshot = storage.snapshot()

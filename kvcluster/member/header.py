@@ -1,4 +1,7 @@
-"""Encodes the response header, and caches it until the revision or term changes."""
+"""Encodes the response header, and caches it until the revision or term changes.
+
+Upstream: server/etcdserver/api/v3rpc/header.go.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ class HeaderCache:
     The member sets `term`.
     """
 
-    __slots__ = ("term", "_identity", "_revision", "_term", "_size", "_begin", "_end", "_bytes")
+    __slots__ = ("term", "_identity", "_revision", "_term", "_size", "_prefix", "_suffix", "_bytes")
 
     def __init__(self, cluster_id: int, member_id: int) -> None:
         self.term = 0
@@ -19,9 +22,9 @@ class HeaderCache:
         self._revision = -1
         self._term = -1
         self._size = -1
-        """Size of the encoded revision. _begin, _end: the bytes before and after it, which hardly ever change."""
-        self._begin = b""
-        self._end = b""
+        """Size of the encoded revision. `_prefix` and `_suffix` are the bytes around it, which rarely change."""
+        self._prefix = b""
+        self._suffix = b""
         self._bytes = b""
 
     def encode(self, revision: int) -> bytes:
@@ -30,9 +33,9 @@ class HeaderCache:
         number = encode_varint(revision) if revision else b""
         if len(number) != self._size or self.term != self._term:
             self._size, self._term = len(number), self.term
-            self._end = b"\x20" + encode_varint(self.term) if self.term else b""
+            self._suffix = b"\x20" + encode_varint(self.term) if self.term else b""
             content = self._identity + b"\x18" if revision else self._identity
-            self._begin = b"\x0a" + encode_varint(len(content) + len(number) + len(self._end)) + content
+            self._prefix = b"\x0a" + encode_varint(len(content) + len(number) + len(self._suffix)) + content
         self._revision = revision
-        self._bytes = self._begin + number + self._end
+        self._bytes = self._prefix + number + self._suffix
         return self._bytes

@@ -1,7 +1,7 @@
 """Requests that only the leader can serve: lease keep-alive, lease TTL, and whether a learner has caught up.
 
 Other members forward them to the leader. A request waits while no leader is known. It is idempotent, and is retried
-periodically and when the leader changes, because messages may be lost. In the end it times out.
+periodically and when the leader changes, because messages may be lost. Eventually it times out.
 
 Followers may apply an entry before their leader does, and a leader may have been replaced without knowing it. So that
 no response is older than what the requesting member or its client has seen, the leader waits before it responds:
@@ -12,6 +12,8 @@ no response is older than what the requesting member or its client has seen, the
 
 The renewal of a lease that has expired but is not revoked yet gets no response: it is retried until the revocation has
 been applied. So a client never learns that a lease has expired before its keys are deleted.
+
+Upstream: LeaseRenew and LeaseTimeToLive in server/etcdserver/v3_server.go, and server/lease/leasehttp.
 """
 
 from __future__ import annotations
@@ -30,14 +32,14 @@ ResponseCallback = Callable[[LeaseResponse | EtcdError], object]
 
 
 class LeaderRequests:
-    """The open requests of one member. `outbox`: messages for the next Ready.
+    """The pending leader requests of one member. `outbox` holds the messages for the next Ready.
 
-    Each request calls its `done` once: with the response, or with an error, which is TooManyRequestsError if
-    `max_pending_requests` are open.
+    Each request calls its `done` callback once: with the response, or with an error, which is TooManyRequestsError if
+    `max_pending_requests` are pending.
     """
 
     __slots__ = ("outbox", "_config", "_member", "_lessor", "_in_sync", "_respond", "_when_applied", "_read_barrier", "_number",
-                 "_open", "_unsent", "_leader", "_now_tick", "_stopped")  # fmt: skip
+                 "_pending", "_unsent", "_leader", "_now_tick", "_stopped")  # fmt: skip
 
     def __init__(
         self,
@@ -52,7 +54,7 @@ class LeaderRequests:
 
         Args:
             in_sync: Returns whether a learner has nearly the whole log. Called on the leader only.
-            respond: Calls a `done` function and handles its exceptions.
+            respond: Calls a `done` callback and handles its exceptions.
             when_applied: The member's method of that name.
             read_barrier: The member's method of that name.
         """
@@ -69,54 +71,54 @@ class LeaderRequests:
         self._stopped: EtcdError | None = None
         # Each run of a member has its own range of numbers, so that late responses to an earlier run match no request.
         self._number = (config.incarnation & 0xFFFF_FFFF) << 32
-        self._open: dict[int, tuple[int, int, ResponseCallback, int]] = {}  # number → kind, lease, done, deadline
+        self._pending: dict[int, tuple[int, int, ResponseCallback, int]] = {}  # number → kind, lease, done, deadline
         self._unsent: dict[int, None] = {}
 
     def __len__(self) -> int:
         """Number of requests without a response."""
-        return len(self._open)
+        return len(self._pending)
 
     def renew(self, lease: int, done: ResponseCallback) -> None:
         """Renews a lease. In the response, ttl_s is 0 if there is no such lease."""
         self._add(RENEW, lease, done)
 
     def time_to_live(self, lease: int, done: ResponseCallback) -> None:
-        """Asks for a lease's remaining time. In the response, ttl_s is -1 if there is no such lease."""
+        """Queries a lease's remaining TTL. In the response, ttl_s is -1 if there is no such lease."""
         self._add(TIME_TO_LIVE, lease, done)
 
     def is_in_sync(self, learner: int, done: ResponseCallback) -> None:
-        """Asks whether a learner can be promoted. In the response, ttl_s is 1 if it can."""
+        """Queries whether a learner can be promoted. In the response, ttl_s is 1 if it can."""
         self._add(IN_SYNC, learner - (learner >> 63 << 64), done)
 
     def _add(self, kind: int, lease: int, done: ResponseCallback) -> None:
         if self._stopped is not None:
             done(self._stopped)
-        elif len(self._open) >= self._config.max_pending_requests:
+        elif len(self._pending) >= self._config.max_pending_requests:
             done(TooManyRequestsError())
         else:
             self._number += 1
-            self._open[self._number] = (kind, lease, done, self._now_tick + self._config.request_timeout_ticks)
+            self._pending[self._number] = (kind, lease, done, self._now_tick + self._config.request_timeout_ticks)
             self._unsent[self._number] = None
-            self.put(self._leader)
+            self.flush(self._leader)
 
     # ---- called by the member ----
 
-    def put(self, leader: int) -> None:
-        """Serves or sends the requests that are not in flight. leader: NO_MEMBER if there is none."""
+    def flush(self, leader: int) -> None:
+        """Serves or sends the requests that are not in flight. `leader` is NO_MEMBER if there is none."""
         self._leader = leader
         is_own = leader == self._member
         if not self._unsent or leader == NO_MEMBER or (is_own and not self._lessor.is_primary):
             return
         unsent, self._unsent = self._unsent, {}
         for number in unsent:
-            kind, lease, _, _ = self._open[number]
+            kind, lease, _, _ = self._pending[number]
             request = LeaseRequest(kind, leader, self._member, number, lease)
             if is_own:
-                self.take(request)
+                self.on_request(request)
             else:
                 self.outbox.append(request)
 
-    def take(self, request: LeaseRequest) -> None:
+    def on_request(self, request: LeaseRequest) -> None:
         """Handles a request of any member, on the leader. If there is no response yet, the requesting member retries."""
         reply = partial(self._reply, request)
         if not self._lessor.is_primary:
@@ -129,7 +131,7 @@ class LeaderRequests:
             self._when_applied(reply)
 
     def _reply(self, request: LeaseRequest, error: EtcdError | None) -> None:
-        response = self._look(request) if error is None else None
+        response = self._build_response(request) if error is None else None
         if response is None:
             return
         if request.sender == self._member:
@@ -138,41 +140,43 @@ class LeaderRequests:
             self.outbox.append(response)
 
     def on_response(self, response: LeaseResponse) -> None:
-        """Handles a response of the leader. If that member does not lead any more, the request is sent again."""
-        if response.number not in self._open:
+        """Handles a response of the leader. If that member is no longer the leader, the request is sent again."""
+        if response.number not in self._pending:
             return
         if response.ttl_s == NOT_LEADER:
             self._unsent[response.number] = None
             return
         self._unsent.pop(response.number, None)
-        _, _, done, _ = self._open.pop(response.number)
+        _, _, done, _ = self._pending.pop(response.number)
         self._respond(done, response)
 
-    def ask_again(self) -> None:
-        """Sends all open requests again."""
-        self._unsent = dict.fromkeys(self._open)
+    def resend_all(self) -> None:
+        """Marks all pending requests for resending."""
+        self._unsent = dict.fromkeys(self._pending)
 
     def tick(self, now_tick: int) -> None:
         """Fails the requests that have timed out, and periodically retries the others."""
         self._now_tick = now_tick
-        for number in [number for number, (_, _, _, deadline) in self._open.items() if deadline <= now_tick]:
-            _, _, done, _ = self._open.pop(number)
+        for number in [number for number, (_, _, _, deadline) in self._pending.items() if deadline <= now_tick]:
+            _, _, done, _ = self._pending.pop(number)
             self._unsent.pop(number, None)
             self._respond(done, RequestTimeoutError())
         if now_tick % self._config.read_retry_ticks == 0:
-            self.ask_again()
+            self.resend_all()
 
     def stop(self, error: EtcdError) -> None:
-        """Fails all open and all later requests with `error`."""
+        """Fails all pending and future requests with `error`."""
         self._stopped = error
-        asked, self._open = self._open, {}
+        pending, self._pending = self._pending, {}
         self._unsent.clear()
-        for _, _, done, _ in asked.values():
+        for _, _, done, _ in pending.values():
             self._respond(done, error)
 
-    def _look(self, request: LeaseRequest) -> LeaseResponse | None:
-        """Returns None if the request must be retried. A lease is reported as missing only after its keys have been deleted
-        (etcd: Lessor.Renew)."""
+    def _build_response(self, request: LeaseRequest) -> LeaseResponse | None:
+        """Builds the response, or returns None if the request must be retried.
+
+        A lease is reported as missing only after its keys have been deleted (etcd: Lessor.Renew).
+        """
         kind = request.type
         lease = request.lease
         lessor = self._lessor

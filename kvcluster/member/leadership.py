@@ -1,4 +1,7 @@
-"""The leader's view of its followers' progress, and leadership transfer (Maintenance.MoveLeader)."""
+"""The leader's view of its followers' progress, and leadership transfer (Maintenance.MoveLeader).
+
+Upstream: MoveLeader and isLearnerReady in server/etcdserver/server.go.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +10,14 @@ from collections.abc import Callable
 from kvcluster.apply import Membership
 from kvcluster.errors import BadLeaderTransfereeError, EtcdError, LeaderTransferTimeoutError, NotLeaderError
 from kvcluster.member.config import MemberConfig
-from kvcluster.member.membership import READY_SHARE
+from kvcluster.member.membership import READY_FRACTION
 from kvcluster.raft import NO_MEMBER, ProgressState, RawNode
 
 Done = Callable[[EtcdError | None], object]
 
 
 class Leadership:
-    """The leadership transfers of one member. `respond` calls a `done` function and handles its exceptions."""
+    """The leadership transfers of one member. `respond` calls a `done` callback and handles its exceptions."""
 
     __slots__ = ("_config", "_node", "_membership", "_respond", "waiting", "_now_tick", "_stopped")
 
@@ -35,7 +38,7 @@ class Leadership:
         self._stopped: EtcdError | None = None
 
     def move(self, target: int, done: Done) -> None:
-        """Transfers the leadership to member `target`: done(None) once it leads; done(error) if that fails or takes too long."""
+        """Transfers leadership to `target`. Calls done(None) once it leads, or done(error) on failure or timeout."""
         if self._stopped is not None:
             done(self._stopped)
         elif self._node.leader != self._config.id:
@@ -49,19 +52,19 @@ class Leadership:
             self._node.transfer_leader(target)
 
     def find_successor(self, is_up: Callable[[int], bool]) -> int:
-        """The best new leader if this one stops: the reachable voter with the longest log. 0: there is none."""
+        """Returns the best transferee: the reachable voter with the longest log, or 0 if there is none."""
         progress = self._node.status().progress  # empty except on the leader
-        others = [id for id in self._membership.voters if id in progress and id != self._config.id and is_up(id)]
-        return max(others, key=lambda id: progress[id].match, default=NO_MEMBER)
+        candidates = [id for id in self._membership.voters if id in progress and id != self._config.id and is_up(id)]
+        return max(candidates, key=lambda id: progress[id].match, default=NO_MEMBER)
 
     def is_in_sync(self, learner: int) -> bool:
-        """Whether a learner has nearly the whole log; False on other members than the leader."""
+        """Returns whether a learner has nearly the whole log. Always False except on the leader."""
         progress = self._node.status().progress
         found = progress.get(learner)
-        return found is not None and found.match >= READY_SHARE * progress[self._config.id].match
+        return found is not None and found.match >= READY_FRACTION * progress[self._config.id].match
 
-    def do_others_lag(self) -> bool:
-        """Whether this member is the leader, and a follower is waiting for a snapshot or receiving one."""
+    def do_followers_lag(self) -> bool:
+        """Returns whether this member is the leader, and a follower is waiting for a snapshot or receiving one."""
         return any(
             progress.recent_active and progress.state != ProgressState.REPLICATE
             for id, progress in self._node.status().progress.items()
@@ -83,7 +86,7 @@ class Leadership:
                 self.waiting.append((target, done, deadline_tick))
 
     def stop(self, error: EtcdError) -> None:
-        """Fails all open and all later transfers with `error`."""
+        """Fails all pending and future transfers with `error`."""
         self._stopped = error
         waiting, self.waiting = self.waiting, []
         for _, done, _ in waiting:

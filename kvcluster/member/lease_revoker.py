@@ -1,10 +1,11 @@
 """Revokes expired leases on the leader, through the log, a limited number at a time.
 
-    expired ──look, every check_ticks──▶ due ──pop_due──▶ in flight ──revoked──▶ gone
+    expired ──tick, every check_ticks──▶ due ──pop_due──▶ in flight ──revoked──▶ gone
 
 As in etcd, every 500 ms up to 500 expired leases are found, and at most 16 revocations are in flight. When some complete, the
 next ones follow at once, so all are usually revoked before the next search.
-"""
+
+Upstream: revokeExpiredLeases in server/etcdserver/server.go."""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ from kvcluster.lease import Lessor
 
 
 class LeaseRevoker:
-    """Created anew for each term of leadership. max_found: limit of leases found by one search."""
+    """The queue of revocations for one term of leadership. `max_found` limits the leases found by one search."""
 
     __slots__ = ("_check_ticks", "_max_in_flight", "_max_found", "_in_flight", "_due")
 
@@ -26,8 +27,8 @@ class LeaseRevoker:
         self._in_flight = 0
         self._due: deque[int] = deque()
 
-    def look(self, lessor: Lessor, now_tick: int) -> None:
-        """Searches for expired leases every `check_ticks`; to be called at every tick."""
+    def tick(self, lessor: Lessor, now_tick: int) -> None:
+        """Searches for expired leases every `check_ticks`. Call it at every tick."""
         if now_tick % self._check_ticks == 0:
             self.find_expired(lessor)
 
@@ -36,7 +37,7 @@ class LeaseRevoker:
         self._due.extend(lessor.expired(self._max_found - len(self._due)))
 
     def pop_due(self, lessor: Lessor) -> list[int]:
-        """The leases whose revocation must be proposed now. Call `revoked` for each when it completes."""
+        """Removes and returns the leases to revoke now. Call `revoked` as each revocation completes."""
         taken: list[int] = []
         while self._due and self._in_flight < self._max_in_flight:
             id = self._due.popleft()
@@ -46,5 +47,5 @@ class LeaseRevoker:
         return taken
 
     def revoked(self, applied: Applied) -> None:
-        """Called when a revocation has completed. If it failed, a later search finds the lease again."""
+        """Records that a revocation has completed. If it failed, a later search finds the lease again."""
         self._in_flight -= 1

@@ -1,11 +1,13 @@
 """Raft log compaction: limits the size of the in-memory log, and takes snapshots on demand, incrementally.
 
-Applied entries are dropped continuously, but not those after a snapshot that is being made, or that another member still needs.
-The last `catch_up_entries`, limited to `max_catch_up_bytes`, are always kept for members that lag a little; without other members
-the limit is SOLE_CATCH_UP_BYTES. The log never exceeds `max_log_bytes`: at that size the unfinished snapshot is given up, and who
-needs it asks again.
+Applied entries are dropped continuously, but not those after a snapshot that is in progress, or that another member
+still needs. The last `catch_up_entries`, limited to `max_catch_up_bytes`, are always kept for slow followers; without
+other members the limit is SOLE_CATCH_UP_BYTES. The log never exceeds `max_log_bytes`: at that size the unfinished
+snapshot is aborted, and must be requested again.
 
 The size of an entry is that of its data plus ENTRY_OVERHEAD_BYTES.
+
+Upstream: snapshot and compactRaftLog in server/etcdserver/server.go.
 """
 
 from __future__ import annotations
@@ -23,13 +25,13 @@ ENTRY_OVERHEAD_BYTES: Final = 128
 """Size of an entry besides its data: the tuple, the index, the object headers."""
 
 SOLE_CATCH_UP_BYTES: Final = 4 << 20
-"""Limit if there are no other members: those that join later need a snapshot in any case."""
+"""Catch-up limit of a single-member cluster. Members that join later need a snapshot in any case."""
 
 SPAN_BYTES: Final = 64 * 1024
 """Entries are counted in groups of about this size."""
 
 PRUNE_ENTRIES: Final = 500
-"""Number of entries that are dropped at once, at least; fewer if `catch_up_entries` is smaller."""
+"""Minimum number of entries that are dropped at once; fewer if `catch_up_entries` is smaller."""
 
 MAX_PRUNE_ENTRIES: Final = 5_000
 """Limit of entries dropped in one step, because freeing them takes time."""
@@ -38,14 +40,14 @@ _NEVER_TICK: Final = 1 << 62
 
 
 class LogCompactor:
-    """Created by a member, which reports what it has applied. Controls snapshots and compaction of the storage."""
+    """Controls the snapshots and compaction of a member's storage. The member reports what it has applied."""
 
     __slots__ = ("applied_index", "log_bytes", "_config", "_storage", "_state", "_spans", "_encoder",
                  "_encoder_index", "_encoder_members",
                  "_made_index", "_made_tick", "_idle_until_tick")  # fmt: skip
 
     def __init__(self, config: MemberConfig, storage: LogStorage, state: State, snapshot: Snapshot) -> None:
-        """snapshot: the one that the state was loaded from."""
+        """Starts at `snapshot`, from which the state was loaded."""
         self.applied_index = snapshot.index
         self.log_bytes = 0
         """Size of the applied entries that are kept. Read only."""
@@ -74,27 +76,27 @@ class LogCompactor:
 
     def restored(self, snapshot: Snapshot) -> None:
         """Records that a received snapshot has replaced state and log."""
-        self._give_up()
+        self._abort_snapshot()
         self._idle_until_tick = 0
         self.applied_index = snapshot.index
         self._release()
         self.log_bytes = 0
         self._spans.clear()
 
-    def step(self, now_tick: int, others_lag: Callable[[], bool]) -> bool:
-        """Does a part of the work that is due. Returns whether there is more to do.
+    def step(self, now_tick: int, followers_lag: Callable[[], bool]) -> bool:
+        """Does one step of the pending work. Returns whether there is more to do.
 
-        others_lag: whether this member leads and is bringing another one up to date.
+        `followers_lag` returns whether this member is the leader and is bringing a follower up to date.
         """
         if self._is_being_replaced:
-            self._give_up()
+            self._abort_snapshot()
             return False
         if now_tick < self._idle_until_tick and not self._storage.wants_snapshot:
             return False
         if self._encoder is None:
-            self._look(now_tick, others_lag)
-        is_making = self._encoder is not None and self._write(self._encoder, now_tick)
-        has_more = self._prune() or is_making
+            self._start_or_release_snapshot(now_tick, followers_lag)
+        is_encoding = self._encoder is not None and self._write(self._encoder, now_tick)
+        has_more = self._prune() or is_encoding
         if not has_more:
             self._idle_until_tick = (
                 self._made_tick + self._config.snapshot_hold_ticks if self._made_index else _NEVER_TICK
@@ -102,8 +104,8 @@ class LogCompactor:
         return has_more
 
     def snapshot_now(self) -> None:
-        """Makes a snapshot of the applied state at once, and drops the log before it."""
-        self._give_up()
+        """Takes a snapshot of the applied state at once, and drops the log before it."""
+        self._abort_snapshot()
         self._idle_until_tick = 0
         if self._is_being_replaced:
             return
@@ -119,11 +121,13 @@ class LogCompactor:
         it. The state follows in `restored`."""
         return self._storage.first_index() > self.applied_index + 1
 
-    def _look(self, now_tick: int, others_lag: Callable[[], bool]) -> None:
+    def _start_or_release_snapshot(self, now_tick: int, followers_lag: Callable[[], bool]) -> None:
         if self._storage.wants_snapshot:
             if self.applied_index > self._made_index:
                 self._begin()
-        elif self._made_index and now_tick - self._made_tick >= self._config.snapshot_hold_ticks and not others_lag():
+        elif (
+            self._made_index and now_tick - self._made_tick >= self._config.snapshot_hold_ticks and not followers_lag()
+        ):
             self._release()
 
     def _begin(self) -> None:
@@ -137,11 +141,11 @@ class LogCompactor:
         self._made_tick = now_tick
         index = self._made_index = self._encoder_index
         chunks = encoder.chunks()
-        self._give_up()
+        self._abort_snapshot()
         self._storage.create_snapshot(index, chunks, self._encoder_members)
         return False
 
-    def _give_up(self) -> None:
+    def _abort_snapshot(self) -> None:
         if self._encoder is not None:
             self._encoder.close()
             self._encoder = None
@@ -157,7 +161,7 @@ class LogCompactor:
         spans = self._spans
         storage = self._storage
         if self.log_bytes > config.max_log_bytes:
-            self._give_up()
+            self._abort_snapshot()
             self._release()
         limit = self._encoder_index or self._made_index or self.applied_index
         target = min(limit, self.applied_index - config.catch_up_entries)
@@ -177,10 +181,10 @@ class LogCompactor:
             return False
         target = min(target, first + MAX_PRUNE_ENTRIES - 1)
         storage.compact(target)
-        self._forget_spans(target)
+        self._trim_spans(target)
         return count > MAX_PRUNE_ENTRIES
 
-    def _forget_spans(self, index: int) -> None:
+    def _trim_spans(self, index: int) -> None:
         """Updates the groups after entries up to `index` were dropped. The rest of a split group is counted in proportion."""
         spans = self._spans
         while spans and spans[0][0] <= index:

@@ -10,13 +10,13 @@ the same order give the same outputs. Its driver (server/driver.py, embedded.py,
         member.advance(ready)                                  # applies committed entries and calls their `done`
     while member.background(): pass                            # unsynced watchers, compaction; in small steps
 
-Results come through `done` functions, each called exactly once: from `advance` (applied), `tick` (timed out) or `stop`, or at
+Results are passed to `done` callbacks, each called exactly once: from `advance` (applied), `tick` (timed out) or `stop`, or at
 once (rejected; on the leader also lease requests). So code that retries a request in `done` must use a loop, not recursion. It
 may propose, read and subscribe.
 
 A `done` that raises has a bug, which must not affect other requests. `on_bug` gets the exception, and the `done` is called once
 more, with an InternalError, so that its client gets a response. By default `on_bug` raises the exception again, for tests. If
-applying an entry raises, the member must be stopped, because its state may differ from that of the others.
+applying an entry raises, the member must be stopped, because its state may differ from that of its peers.
 
 No request waits longer than `request_timeout_ticks`. A write that was not applied by then fails with "request timed out"; it may
 still happen.
@@ -85,7 +85,7 @@ from kvcluster.raft import (
 from kvcluster.watch import WatchHub
 
 LEASE_SLACK_TICKS: Final = 2
-"""Leases last this much longer than their TTL, so that they never end early: one tick because a lease may begin in the middle of
+"""Leases last this much longer than their TTL, so that they never expire early: one tick because a lease may begin in the middle of
 a tick, and one because a busy process may count a tick late."""
 
 MAX_FORWARDED: Final = 1_000
@@ -103,8 +103,13 @@ class Member:
     """
 
     def __init__(self, config: MemberConfig, storage: LogStorage) -> None:
-        """Continues from the storage. Raises CorruptSnapshotError, ValueError; SnapshotUnavailable if entries are missing at the
-        beginning of the log."""
+        """Restores the member from the storage.
+
+        Raises:
+            CorruptSnapshotError: The stored snapshot cannot be decoded.
+            SnapshotUnavailable: Entries are missing at the start of the log.
+            ValueError: The configuration or the storage is invalid.
+        """
         self.config = config
         self.id = config.id
         self.cluster_id = config.cluster_id
@@ -120,11 +125,11 @@ class Member:
         if not config.joins_cluster_id:
             self.membership.members = {record.id: RaftAttributes(record.peer_urls) for record in config.members}
         self.on_membership: list[Callable[[], object]] = []
-        """Called when members are added, removed or changed."""
-        self.chores: list[Callable[[], object]] = []
-        """Functions that the next `background` calls once. Each does a small part of its work, and may add itself again."""
+        """Callbacks that run when members are added, removed or changed."""
+        self.deferred_calls: list[Callable[[], object]] = []
+        """Callbacks that the next `background` runs once. Each does one step of its work, and may add itself again."""
         self.on_bug: Callable[[Exception], object] = _raise
-        """Gets the exceptions of `done` functions and chores, and of a snapshot from the leader that cannot be read."""
+        """Handler for exceptions of `done` callbacks and deferred calls, and for an unreadable leader snapshot."""
         self.has_disk_space = True
         """Set by the driver. If False, new client writes must be rejected."""
         self.disk_problem = ""
@@ -154,16 +159,16 @@ class Member:
         self._reads = Reads(config.incarnation)
         self._header = HeaderCache(self.cluster_id, self.id)
         self.header = self._header.encode
-        """header(revision): the encoded field 1 of a response, with cluster, member, revision and term."""
+        """The function header(revision), which encodes field 1 of a response: cluster, member, revision and term."""
         self.leader = NO_MEMBER
         """The leader's id, 0 if none is known. Read only, like `term`."""
         self.term = 0
         self.leadership = Leadership(config, self._node, self.membership, self._respond)
-        """Hands the leadership over, and knows the progress of the others while this member leads."""
+        """Leadership transfer, and the followers' progress while this member leads."""
         self.leader_requests = LeaderRequests(
             config, self.lessor, self.leadership.is_in_sync, self._respond, self._when_applied, self.read_barrier
         )
-        """Requests that only the leader can serve: it renews leases, and knows which learners can be promoted."""
+        """Requests that only the leader can serve: lease renewals, and whether a learner can be promoted."""
         self._revoker = self._new_revoker()
         self._known_leader = NO_MEMBER
         self._lost_leader = NO_MEMBER
@@ -209,17 +214,17 @@ class Member:
         return self._proposals.expired_count
 
     def members(self) -> list[MemberRecord]:
-        """All members, sorted by id. Names and client URLs are those that the members have published."""
-        told = self.applier.state.attributes
+        """Returns all members, sorted by id, with the names and client URLs that they have published."""
+        published = self.applier.state.attributes
         records = []
         for id, member in sorted(self.membership.members.items()):
-            name, client_urls = told.get(id, ("", ()))
+            name, client_urls = published.get(id, ("", ()))
             records.append(MemberRecord(id, name, member.peer_urls, client_urls, member.is_learner))
         return records
 
     @property
     def is_learner(self) -> bool:
-        """Whether this member is a learner, or is not in the membership that it knows."""
+        """Whether this member is a learner, or is not in its local copy of the membership."""
         member = self.membership.members.get(self.id)
         return member is None or member.is_learner
 
@@ -235,10 +240,14 @@ class Member:
     # ---- requests ----
 
     def propose(self, op: int, payload: bytes, done: Done, parsed: Any = None, who: AuthInfo | None = None) -> None:
-        """Proposes a change. payload: the client's request bytes. parsed: the decoded message, if available. who: the user, if
-        authentication is enabled.
+        """Proposes a change.
 
-        Requests rejected at once (stopped, too large, too many) also get their result through `done`.
+        Args:
+            op: The operation code.
+            payload: The client's request bytes.
+            done: Callback for the result, also if the request is rejected at once (stopped, too large, too many).
+            parsed: The decoded message, if available.
+            who: The user, if authentication is enabled.
         """
         rejection: EtcdError | None = None
         if self._stopped is not None:
@@ -284,14 +293,14 @@ class Member:
             self._reads.add(done, self.now_tick + self.config.request_timeout_ticks)
 
     def _when_applied(self, done: ReadDone) -> None:
-        """Calls done(None) when everything is applied that this member knows to be committed; at once if it is."""
+        """Calls done(None) once this member has applied up to its current commit index, which may be at once."""
         if self.applied_index >= self.commit_index:
             done(None)
         else:
             self._reads.hold(self.commit_index, done, self.now_tick + self.config.request_timeout_ticks)
 
     def new_lease_id(self) -> int:
-        """An id for a lease if the client has not chosen one."""
+        """Returns an unused lease id, for clients that have not chosen one."""
         while True:
             id = self._proposals.fresh_id()
             if self.lessor.find(id) is None:
@@ -306,7 +315,7 @@ class Member:
             self._proposals.add_change(ops.MEMBERSHIP, encode_change(change), done, change, deadline_tick)
 
     def _change_members(self) -> None:
-        """An entry has changed the membership: applies it to raft."""
+        """Applies a committed membership change to Raft."""
         membership = self.membership
         self._change_tick = 0
         conf_state = ConfState(tuple(membership.voters), tuple(membership.learners))
@@ -328,7 +337,7 @@ class Member:
     # ---- called by the driver ----
 
     def tick(self, lease_ticks: int = 1) -> None:
-        """Advances the time by one tick. lease_ticks: the same for leases, whose time may be controlled by a test."""
+        """Advances the time by one tick, and the lease clock, which a test may control, by `lease_ticks`."""
         self.now_tick += 1
         self._node.tick()
         self._mirror_raft()
@@ -340,9 +349,9 @@ class Member:
             self._respond(read_done, RequestTimeoutError())
         self.leader_requests.tick(self.now_tick)
         self.leadership.settle(self.now_tick)
-        self.leader_requests.put(self.leader)
+        self.leader_requests.flush(self.leader)
         if self.lessor.is_primary:
-            self._revoker.look(self.lessor, self.now_tick)
+            self._revoker.tick(self.lessor, self.now_tick)
             self._revoke_expired()
 
     def pass_lease_time(self, lease_ticks: int) -> None:
@@ -358,7 +367,7 @@ class Member:
         if message.sender == self._lost_leader:
             self._lost_leader = NO_MEMBER
         if isinstance(message, LeaseRequest):
-            self.leader_requests.take(message)
+            self.leader_requests.on_request(message)
         elif isinstance(message, LeaseResponse):
             self.leader_requests.on_response(message)
         elif message.snapshot is not None and message.snapshot.index > self.commit_index:
@@ -388,13 +397,13 @@ class Member:
         self._mirror_raft()
 
     def report_unreachable(self, id: int) -> None:
-        """Messages to that member cannot be delivered. If it is the leader, writes wait until it is heard from, or replaced."""
+        """Records that a member is unreachable. If it is the leader, writes wait until it is back or replaced."""
         if id == self.leader:
             self._lost_leader = id
         self._node.report_unreachable(id)
 
     def report_reachable(self, id: int) -> None:
-        """Messages to that member can be delivered again."""
+        """Records that a member is reachable again."""
         if id == self._lost_leader:
             self._lost_leader = NO_MEMBER
         self._node.report_reachable(id)
@@ -404,11 +413,11 @@ class Member:
         can_propose = bool(proposals.queued) and self._rejected_tick != self.now_tick
         can_propose = can_propose or (bool(proposals.queued_changes) and self.now_tick >= self._change_tick)
         can_propose = can_propose and self.leader != self._lost_leader
-        can_ask = self.leader != NO_MEMBER and (can_propose or self._reads.wants_to_ask)
-        return can_ask or bool(self.leader_requests.outbox) or self._node.has_ready()
+        can_send = self.leader != NO_MEMBER and (can_propose or self._reads.needs_request)
+        return can_send or bool(self.leader_requests.outbox) or self._node.has_ready()
 
     def ready(self) -> Ready:
-        """What to persist and send. Everything queued in this turn is included: one append, one read index."""
+        """Returns what to persist and send. All requests of this turn are batched: one append, one ReadIndex."""
         self._observe_leader()
         node = self._node
         if self.leader != NO_MEMBER:
@@ -424,8 +433,8 @@ class Member:
                     self._rejected_tick = self.now_tick
             if self._proposals.queued_changes and self.now_tick >= self._change_tick and can_propose:
                 self._propose_change()
-            if self._reads.wants_to_ask and node.read_index(self._reads.next_context()):
-                self._reads.ask(self.now_tick + self.config.read_retry_ticks)
+            if self._reads.needs_request and node.read_index(self._reads.next_context()):
+                self._reads.on_sent(self.now_tick + self.config.read_retry_ticks)
         ready = node.ready()
         if self.leader_requests.outbox:
             ready.messages.extend(self.leader_requests.outbox)  # type: ignore[arg-type]  # drivers send them like raft's
@@ -446,7 +455,7 @@ class Member:
             self._change_tick = self.now_tick + self.config.read_retry_ticks
 
     def advance(self, ready: Ready) -> None:
-        """`ready` has been persisted and its messages passed on: applies the committed entries and completes their requests."""
+        """Applies the committed entries and completes their requests. Call it after persisting and sending `ready`."""
         self._node.advance(ready)
         self._mirror_raft()
         if ready.snapshot is not None:
@@ -475,10 +484,10 @@ class Member:
 
     def background(self) -> bool:
         """Does a bounded amount of background work: unsynced watchers, physical compaction, sending and receiving snapshots,
-        dropping log entries, and `chores`. Returns whether there is more."""
+        dropping log entries, and `deferred_calls`. Returns whether there is more."""
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
-        more_log = self.log.step(self.now_tick, self.leadership.do_others_lag)
+        more_log = self.log.step(self.now_tick, self.leadership.do_followers_lag)
         is_reading = self._snapshot_receiver.is_reading
         try:
             received = self._snapshot_receiver.step()
@@ -491,14 +500,14 @@ class Member:
             waiters, self._compaction_waiters = self._compaction_waiters, []
             for done in waiters:
                 self._respond(done, Applied(self.store.revision))
-        if self.chores:
-            chores, self.chores = self.chores, []
-            for chore in chores:
-                self._run(chore)
-        return more_watchers or more_compaction or more_log or is_reading or bool(self.chores)
+        if self.deferred_calls:
+            deferred_calls, self.deferred_calls = self.deferred_calls, []
+            for call in deferred_calls:
+                self._run(call)
+        return more_watchers or more_compaction or more_log or is_reading or bool(self.deferred_calls)
 
     def stop(self, error: EtcdError | None = None) -> None:
-        """Fails all waiting and all later requests with `error` (default: server stopped)."""
+        """Fails all pending and future requests with `error` (default: server stopped)."""
         self._stopped = error or StoppedError()
         waiters, self._compaction_waiters = self._compaction_waiters, []
         for done in self._proposals.abandon() + waiters:
@@ -540,19 +549,19 @@ class Member:
         leader = self.leader
         if leader != self._known_leader:
             self._known_leader = leader
-            for read_done in self._reads.pop_asked():
+            for read_done in self._reads.pop_in_flight():
                 self._respond(read_done, LeaderChangedError())
-            self.leader_requests.ask_again()
+            self.leader_requests.resend_all()
         if leader != NO_MEMBER:
             self._publish()
-            self.leader_requests.put(self.leader)
+            self.leader_requests.flush(self.leader)
 
     def _observe_leadership(self) -> None:
         """Starts or stops managing the expiry of leases. The leader starts once it has applied an entry of its own term.
 
         Before that it may not know of a lease that its predecessor granted, and would report it as missing. When it loses the
         leadership it stops at once, and withdraws revocations that are not proposed yet: they would be forwarded to its
-        successor, who may have renewed those leases.
+        successor, which may have renewed those leases.
         """
         is_primary = self.is_leader and self.applied_term == self.term
         if is_primary == self.lessor.is_primary:
@@ -563,7 +572,7 @@ class Member:
         else:
             self.lessor.demote()
             self._proposals.withdraw(self._revoker.revoked)
-        self.leader_requests.put(self.leader)
+        self.leader_requests.flush(self.leader)
 
     def _new_revoker(self) -> LeaseRevoker:
         config = self.config
@@ -588,7 +597,7 @@ class Member:
         self._is_publishing = False
 
     def _apply(self, entries: list[Entry]) -> tuple[list[Done], list[Applied]]:
-        """Applies entries in order. Returns the `done` functions and results of those that this member proposed. These are two
+        """Applies entries in order. Returns the `done` callbacks and results of those that this member proposed. These are two
         lists, not one of pairs, because the garbage collector would visit every pair."""
         dones: list[Done] = []
         responses: list[Applied] = []
@@ -612,7 +621,7 @@ class Member:
         self.applied_term, self.applied_index = entries[-1][:2]
         if self._replay_end:
             self.applier.state.reset_counts()
-            self.store.finish_compaction()  # or the store would exceed its quota, with what was freed long ago
+            self.store.finish_compaction()  # otherwise data that was compacted long ago would count against the quota
             if self.applied_index >= self._replay_end:
                 self._replay_end = 0
                 self.auth.tokens.clear()  # they may have expired long ago
@@ -620,7 +629,7 @@ class Member:
         return dones, responses
 
     def check_invariants(self) -> None:
-        """For tests: raises AssertionError if an invariant is broken. Visits everything."""
+        """Raises AssertionError if an invariant is broken. For tests: it scans the whole state."""
         assert (self.leader, self.term) == (self._node.leader, self._node.term)
         assert self.applied_index <= self.commit_index
         assert self.hub.revision == self.store.revision

@@ -21,12 +21,13 @@ from kvcluster.errors import (
     UnhealthyClusterError,
 )
 
-READY_SHARE: Final = 0.9
+READY_FRACTION: Final = 0.9
 """Share of the leader's log that a learner must have before it can be promoted."""
 
 IsUp = Callable[[int], bool]
-"""Whether a member is connected to this one. `is_healthy` is the same for members that have been connected for a while, so that
-nothing changes while connections come and go (etcd: HealthInterval)."""
+"""A predicate: whether a member is connected to this one. `is_healthy` also requires that it has been connected for a
+while, so that the membership does not change while connections flap (etcd: HealthInterval).
+"""
 
 
 def add(
@@ -63,10 +64,10 @@ def remove(
 ) -> MembershipChange:
     member = _get_member(membership, id)
     if not member.is_learner:
-        left = [voter for voter in membership.voters if voter != id]
-        if not left:
+        remaining = [voter for voter in membership.voters if voter != id]
+        if not remaining:
             raise NotEnoughStartedMembersError
-        _check_started(left, names)
+        _check_started(remaining, names)
         if id == own_id or is_up(id):  # a disconnected member does not count towards the working quorum
             active = sum(voter == own_id or is_healthy(voter) for voter in membership.voters)
             if active - 1 < _quorum(len(membership.voters) - 1):

@@ -2,7 +2,8 @@
 
 Lease requests (keep-alive, TTL) are not replicated. They are sent like Raft messages and may be lost, so the sender has
 a timeout. A response carries the number of its request.
-"""
+
+Upstream: server/lease/leasehttp (the forwarded lease requests)."""
 
 from __future__ import annotations
 
@@ -20,7 +21,7 @@ NOT_LEADER: Final = -2
 
 
 class LeaseRequest(NamedTuple):
-    """follower → leader. For IN_SYNC, `lease` is the id of a learner, as a signed number."""
+    """A follower's request to the leader. For IN_SYNC, `lease` is the id of a learner, as a signed number."""
 
     type: int
     to: int
@@ -30,7 +31,7 @@ class LeaseRequest(NamedTuple):
 
 
 class LeaseResponse(NamedTuple):
-    """leader → follower. ttl_s: seconds; -1 for an unknown lease (for RENEW: 0); NOT_LEADER."""
+    """The leader's response. `ttl_s` is in seconds, -1 for an unknown lease (0 for RENEW), or NOT_LEADER."""
 
     to: int
     sender: int
@@ -45,8 +46,8 @@ PeerMessage = Message | LeaseRequest | LeaseResponse
 _RAFT: Final = b"\x00"
 _REQUEST: Final = b"\x01"
 _RESPONSE: Final = b"\x02"
-_REQUEST_FORM: Final = struct.Struct("<BQQQq")
-_RESPONSE_FORM: Final = struct.Struct("<QQQqqI")
+_REQUEST_FORMAT: Final = struct.Struct("<BQQQq")
+_RESPONSE_FORMAT: Final = struct.Struct("<QQQqqI")
 _LENGTH: Final = struct.Struct("<I")
 
 
@@ -55,11 +56,11 @@ def encode_peer_message(message: PeerMessage) -> bytes:
     if isinstance(message, Message):
         return _RAFT + encode_message(message)
     if isinstance(message, LeaseRequest):
-        return _REQUEST + _REQUEST_FORM.pack(*message)
-    parts = [_RESPONSE, _RESPONSE_FORM.pack(*message[:5], len(message.keys))]
+        return _REQUEST + _REQUEST_FORMAT.pack(*message)
+    chunks = [_RESPONSE, _RESPONSE_FORMAT.pack(*message[:5], len(message.keys))]
     for key in message.keys:
-        parts += (_LENGTH.pack(len(key)), key)
-    return b"".join(parts)
+        chunks += (_LENGTH.pack(len(key)), key)
+    return b"".join(chunks)
 
 
 def decode_peer_message(data: bytes) -> PeerMessage:
@@ -75,28 +76,28 @@ def decode_peer_message(data: bytes) -> PeerMessage:
         if kind == _RESPONSE:
             return _decode_response(body)
     except struct.error as error:
-        raise ValueError(f"a peer message is cut short: {error}") from error
-    raise ValueError(f"unknown kind of peer message: {kind!r}")
+        raise ValueError(f"a peer message is truncated: {error}") from error
+    raise ValueError(f"unknown type of peer message: {kind!r}")
 
 
 def _decode_request(body: bytes) -> LeaseRequest:
-    request = LeaseRequest(*_REQUEST_FORM.unpack(body))
+    request = LeaseRequest(*_REQUEST_FORMAT.unpack(body))
     if request.type not in (RENEW, TIME_TO_LIVE, IN_SYNC):
-        raise ValueError(f"unknown kind of lease request: {request.type}")
+        raise ValueError(f"unknown type of lease request: {request.type}")
     return request
 
 
 def _decode_response(body: bytes) -> LeaseResponse:
-    to, sender, number, ttl_s, granted_ttl_s, count = _RESPONSE_FORM.unpack_from(body)
-    at = _RESPONSE_FORM.size
+    to, sender, number, ttl_s, granted_ttl_s, count = _RESPONSE_FORMAT.unpack_from(body)
+    offset = _RESPONSE_FORMAT.size
     keys = []
     for _ in range(count):
-        (length,) = _LENGTH.unpack_from(body, at)
-        at += _LENGTH.size
-        if at + length > len(body):
-            raise ValueError("a key of a peer message is cut short")
-        keys.append(body[at : at + length])
-        at += length
-    if at != len(body):
-        raise ValueError("a peer message is longer than it says")
+        (length,) = _LENGTH.unpack_from(body, offset)
+        offset += _LENGTH.size
+        if offset + length > len(body):
+            raise ValueError("a key of a peer message is truncated")
+        keys.append(body[offset : offset + length])
+        offset += length
+    if offset != len(body):
+        raise ValueError("a peer message has trailing bytes")
     return LeaseResponse(to, sender, number, ttl_s, granted_ttl_s, tuple(keys))

@@ -1,12 +1,13 @@
 """Tracks pending proposals until they are committed or time out.
 
-    add ──▶ queued ──take──▶ proposed ──find (entry applied)──▶ completed
+    add ──▶ queued ──pop───▶ proposed ──find (entry applied)──▶ completed
               └──────────────────┴─────── expire ──▶ timed out
 
 The data of an entry is: op (1 byte), run (8 bytes: this member in this incarnation), number (8 bytes), the client's request. The
-first three, its head, identify the request that `find` returns. A request that timed out may still be committed, which is why its
+first three, its header, identify the request that `find` returns. A request that timed out may still be committed, which is why its
 error is a timeout and not a rejection (etcd: "request timed out").
-"""
+
+Upstream: pkg/wait and pkg/idutil."""
 
 from __future__ import annotations
 
@@ -28,16 +29,16 @@ MAX_KEPT_BYTES: Final = 4096
 
 
 def check_proposals(entries: Sequence[Entry]) -> dict[bytes, Any]:
-    """Checks entries that another member forwarded to be proposed here. Returns the decoded requests of small ones, by data.
+    """Validates entries that another member forwarded. Returns the decoded requests of small ones, keyed by data.
 
-    Raises ValueError.
+    Raises ValueError for an invalid entry.
     """
     if not entries:
         raise ValueError("a proposal without entries")
     decoded = {}
     for _, _, type, data in entries:
         if len(data) < HEAD_BYTES or (data[0] % ops.AUTHORIZED == ops.MEMBERSHIP) != (type == EntryType.CONF_CHANGE):
-            raise ValueError("a forwarded request without a head, or of the wrong type")
+            raise ValueError("a forwarded request without a header, or of the wrong type")
         request = check_forwarded(data[0], data[HEAD_BYTES:])
         if len(data) <= MAX_KEPT_BYTES:
             decoded[data] = request
@@ -45,37 +46,41 @@ def check_proposals(entries: Sequence[Entry]) -> dict[bytes, Any]:
 
 
 class Proposals:
-    """The requests of one member. `waiting`: those without a result; `expired_count`: how many have timed out. Read only.
+    """The pending proposals of one member.
 
     Deadlines are ticks and increase with every add, so the first in the table expires first.
+
+    Attributes:
+        waiting: The proposals without a result. Read only.
+        expired_count: The number of proposals that have timed out. Read only.
     """
 
-    __slots__ = ("queued", "queued_changes", "waiting", "expired_count", "_run", "_starts", "_number")
+    __slots__ = ("queued", "queued_changes", "waiting", "expired_count", "_run", "_prefixes", "_number")
 
     def __init__(self, member_id: int, incarnation: int) -> None:
         self._run = hashlib.sha1(b"%d %d" % (member_id, incarnation)).digest()[:8]
-        self._starts = [bytes((op,)) + self._run for op in range(256)]
-        """By operation: the head without the number."""
+        self._prefixes = [bytes((op,)) + self._run for op in range(256)]
+        """The header prefix (without the number) of each operation."""
         self._number = 0
         self.expired_count = 0
         self.queued: list[bytes] = []
         self.queued_changes: list[bytes] = []
         """Pending membership changes; proposed one at a time."""
-        self.waiting: dict[bytes, tuple[Done, Any, int]] = {}  # key: the entry's head
+        self.waiting: dict[bytes, tuple[Done, Any, int]] = {}  # key: the entry's header
 
     def add(self, op: int, payload: bytes, done: Done, parsed: Any, deadline_tick: int) -> None:
         number = self._number = self._number + 1
-        head = self._starts[op] + number.to_bytes(8, "big")
-        self.waiting[head] = (done, parsed, deadline_tick)
-        self.queued.append(head + payload)
+        header = self._prefixes[op] + number.to_bytes(8, "big")
+        self.waiting[header] = (done, parsed, deadline_tick)
+        self.queued.append(header + payload)
 
     def add_change(self, op: int, payload: bytes, done: Done, parsed: Any, deadline_tick: int) -> None:
-        """Like `add`, for a membership change."""
+        """Queues a membership change, like `add`."""
         self.add(op, payload, done, parsed, deadline_tick)
         self.queued_changes.append(self.queued.pop())
 
     def oldest_change(self) -> bytes | None:
-        """The next membership change to propose. Removes those that have completed."""
+        """Returns the next membership change to propose, after removing the completed ones."""
         while self.queued_changes and self.queued_changes[0][:HEAD_BYTES] not in self.waiting:
             del self.queued_changes[0]
         return self.queued_changes[0] if self.queued_changes else None
@@ -92,13 +97,13 @@ class Proposals:
     def expire(self, now_tick: int) -> list[Done]:
         """Removes the requests whose deadline has passed; queued ones are not proposed any more."""
         expired: dict[bytes, Done] = {}
-        for head, (done, _, deadline_tick) in self.waiting.items():
+        for header, (done, _, deadline_tick) in self.waiting.items():
             if deadline_tick > now_tick:
                 break
-            expired[head] = done
+            expired[header] = done
         self.expired_count += len(expired)
-        for head in expired:
-            del self.waiting[head]
+        for header in expired:
+            del self.waiting[header]
         if expired and self.queued:
             self.queued = [data for data in self.queued if data[:HEAD_BYTES] not in expired]
         if expired and self.queued_changes:
@@ -109,15 +114,15 @@ class Proposals:
         """Removes the requests of `done` that are queued but not proposed, without calling it."""
         kept = []
         for data in self.queued:
-            head = data[:HEAD_BYTES]
-            if self.waiting[head][0] == done:
-                del self.waiting[head]
+            header = data[:HEAD_BYTES]
+            if self.waiting[header][0] == done:
+                del self.waiting[header]
             else:
                 kept.append(data)
         self.queued = kept
 
     def abandon(self) -> list[Done]:
-        """Removes and returns all requests: the member stops."""
+        """Removes all requests and returns their callbacks. Called when the member stops."""
         dones = [done for done, _, _ in self.waiting.values()]
         self.waiting.clear()
         self.queued.clear()
@@ -125,7 +130,7 @@ class Proposals:
         return dones
 
     def fresh_id(self) -> int:
-        """A positive 63-bit number that no other member or run generates, except with a probability of 1 in 2**63."""
+        """Returns a positive 63-bit id. It collides with one of another member or run with a probability of 2**-63."""
         self._number += 1
         digest = hashlib.sha1(self._run + _NUMBER.pack(self._number)).digest()
         return int.from_bytes(digest[:8], "big") >> 1 or 1

@@ -30,7 +30,7 @@ EXPORT_ITEMS: Final = 10_000
 
 
 class BackupInfo(NamedTuple):
-    """What a file in etcd's storage format contains."""
+    """Summary of a file in etcd's storage format."""
 
     revision: int
     key_count: int
@@ -44,7 +44,7 @@ def describe_backup(file: bytes) -> BackupInfo:
 
 
 def export_snapshot(snapshot: Snapshot) -> bytes:
-    """The state in a member's raft snapshot as a file in etcd's storage format. Raises CorruptSnapshotError."""
+    """Converts a member's Raft snapshot to a file in etcd's storage format. Raises CorruptSnapshotError."""
     store = Store()
     state = State(store, Lessor(), WatchHub(store))
     load_state(state, chunks_of(snapshot.data))
@@ -55,10 +55,10 @@ def export_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def convert_backup(file: bytes, members: tuple[MemberRecord, ...], bump_revision: int = 0) -> bytes:
-    """The state of a cluster with these members, as the data of a raft snapshot. Raises CorruptSnapshotError.
+    """Converts a snapshot file to Raft snapshot data for a cluster of `members`. Raises CorruptSnapshotError.
 
-    bump_revision: how much to raise the store's revision. The history is then compacted, so that clients which have seen newer
-    revisions than those of the backup notice it (etcdutl: --bump-revision --mark-compacted).
+    `bump_revision` is added to the store's revision. The history is then compacted, so that clients which have seen
+    newer revisions than those of the backup notice it (etcdutl: --bump-revision --mark-compacted).
     """
     return encode_state(_read(file, members, bump_revision))
 

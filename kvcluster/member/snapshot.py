@@ -49,7 +49,7 @@ def _encode_section(section: bytes) -> bytes:
 
 
 class StateEncoder:
-    """Encodes in steps, while the state is in use, what encode_state would return now. Call `close` in any case."""
+    """Incremental form of `encode_state`: encodes the current state while it stays in use. Always call `close`."""
 
     __slots__ = ("_state", "_store", "_rest")
 
@@ -68,7 +68,7 @@ class StateEncoder:
         return self._store.size_bytes + len(self._rest)
 
     def chunks(self) -> list[bytes]:
-        """After the last step, the joined chunks are the snapshot."""
+        """Returns the chunks that make up the snapshot. Call it after the last step."""
         return [MAGIC + _LENGTH.pack(self._store.size_bytes), *self._store.chunks, self._rest]
 
     def close(self) -> None:
@@ -88,7 +88,7 @@ class StateDecoder:
         self._settings: _Settings | None = None
 
     def step(self, budget: int) -> bool:
-        """Reads up to `budget` records; 0: all, which takes less time. Returns whether there is more to do."""
+        """Reads up to `budget` records, or all if it is 0, which is faster. Returns whether there is more to do."""
         try:
             if self._store is None:
                 self._begin()
@@ -98,9 +98,9 @@ class StateDecoder:
             self._lessor = self._read_section()
             self._settings = _decode_settings(self._read_section())
         except EOFError as error:
-            raise CorruptSnapshotError("the snapshot is cut short") from error
+            raise CorruptSnapshotError("the snapshot is truncated") from error
         if not self._source.is_at_end():
-            raise CorruptSnapshotError("the snapshot is longer than it says")
+            raise CorruptSnapshotError("the snapshot has trailing bytes")
         Lessor().restore(self._lessor)  # checks that it can be decoded, before anything is changed
         return False
 
@@ -142,7 +142,7 @@ def load_state(state: State, chunks: Iterable[bytes]) -> None:
 
 
 class _Settings(NamedTuple):
-    """The decoded last section. auth: the value of AuthStore.to_json."""
+    """The decoded last section. `auth` is the result of AuthStore.to_json."""
 
     attributes: dict[int, tuple[str, tuple[str, ...]]]
     alarms: dict[tuple[int, int], None]

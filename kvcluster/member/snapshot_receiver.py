@@ -6,7 +6,8 @@
 Meanwhile the member keeps working: it acknowledges heartbeats and serves reads from its old state. If raft then finds the
 snapshot outdated, the next one replaces it. For raft, a snapshot that is handled late or dropped is like a message that the
 network delayed or lost.
-"""
+
+Upstream: applySnapshot in server/etcdserver/server.go."""
 
 from __future__ import annotations
 
@@ -24,16 +25,16 @@ STEP_RECORDS: Final = 300
 class SnapshotReceiver:
     """Decodes at most one snapshot at a time, and keeps the last decoded one until it is loaded."""
 
-    __slots__ = ("_message", "_index", "_decoder", "_read")
+    __slots__ = ("_message", "_index", "_decoder", "_decoded")
 
     def __init__(self) -> None:
         self._message: Message | None = None
         self._index = 0
         self._decoder: StateDecoder | None = None
-        self._read: tuple[int, StateDecoder] | None = None
+        self._decoded: tuple[int, StateDecoder] | None = None
 
     def on_message(self, message: Message) -> None:
-        """Starts decoding, unless a newer snapshot is being decoded. If the same one comes again, perhaps from a new leader, the
+        """Starts decoding, unless a newer snapshot is being decoded. If the same one arrives again, perhaps from a new leader, the
         new message replaces the old one."""
         snapshot = message.snapshot
         assert snapshot is not None
@@ -57,14 +58,14 @@ class SnapshotReceiver:
         except CorruptSnapshotError:
             self._message = self._decoder = None
             raise
-        self._read = (self._index, decoder)
+        self._decoded = (self._index, decoder)
         self._message = self._decoder = None
         return message
 
     def load(self, state: State, snapshot: Snapshot) -> None:
-        """Replaces `state` by the snapshot; at once if it is the decoded one."""
-        read, self._read = self._read, None
-        if read is not None and read[0] == snapshot.index:
-            read[1].adopt_into(state)
+        """Replaces `state` with the snapshot, which is decoded now unless that has already been done."""
+        decoded, self._decoded = self._decoded, None
+        if decoded is not None and decoded[0] == snapshot.index:
+            decoded[1].adopt_into(state)
         else:
             load_state(state, chunks_of(snapshot.data))

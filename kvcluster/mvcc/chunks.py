@@ -20,13 +20,13 @@ MAX_CHECKED_BYTES: Final = 1 << 20
 class ChunkReader:
     """Reads bytes across chunks. `left_bytes` (read-only) is the number of unread bytes in the section."""
 
-    __slots__ = ("left_bytes", "_chunks", "_chunk", "_at", "_checked_to", "_checksum")
+    __slots__ = ("left_bytes", "_chunks", "_chunk", "_offset", "_checked_to", "_checksum")
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
         self.left_bytes = 0
         self._chunks = iter(chunks)
         self._chunk = b""
-        self._at = 0
+        self._offset = 0
         self._checked_to = 0
         self._checksum = 0
 
@@ -34,40 +34,40 @@ class ChunkReader:
         self.left_bytes = size_bytes
 
     def read(self, count: int) -> bytes:
-        """The next `count` bytes."""
+        """Returns the next `count` bytes."""
         self.left_bytes -= count
         if self.left_bytes < 0:
             raise EOFError("the section ends too early")
-        start = self._at
-        end = self._at = start + count
+        start = self._offset
+        end = self._offset = start + count
         if end <= len(self._chunk):
             if end - self._checked_to > MAX_CHECKED_BYTES:
-                self._check()
+                self._update_checksum()
             return self._chunk[start:end]
-        self._at = len(self._chunk)
-        parts = [self._chunk[start:]]
+        self._offset = len(self._chunk)
+        pieces = [self._chunk[start:]]
         missing = end - len(self._chunk)
         while missing > 0:
             self._next_chunk()
-            self._at = min(missing, len(self._chunk))
-            parts.append(self._chunk[: self._at])
-            missing -= self._at
-        return b"".join(parts)
+            self._offset = min(missing, len(self._chunk))
+            pieces.append(self._chunk[: self._offset])
+            missing -= self._offset
+        return b"".join(pieces)
 
     def unread(self) -> tuple[bytes, int, int]:
-        """The current chunk, and the begin and end of its unread part. Call `skip` for what was read there."""
-        return self._chunk, self._at, min(len(self._chunk), self._at + self.left_bytes)
+        """Returns the current chunk, and the start and end offsets of its unread bytes. Call `skip` to consume them."""
+        return self._chunk, self._offset, min(len(self._chunk), self._offset + self.left_bytes)
 
     def skip(self, count: int) -> None:
         """Moves forward by `count` bytes of the current chunk."""
         self.left_bytes -= count
-        self._at += count
-        if self._at - self._checked_to > MAX_CHECKED_BYTES:
-            self._check()
+        self._offset += count
+        if self._offset - self._checked_to > MAX_CHECKED_BYTES:
+            self._update_checksum()
 
     def is_at_end(self) -> bool:
-        """Whether everything has been read."""
-        while self._at == len(self._chunk):
+        """Returns whether everything has been read."""
+        while self._offset == len(self._chunk):
             try:
                 self._next_chunk()
             except EOFError:
@@ -77,24 +77,24 @@ class ChunkReader:
     def begin_checksum(self) -> None:
         """Starts the checksum at the current position."""
         self._checksum = 0
-        self._checked_to = self._at
+        self._checked_to = self._offset
 
     def checksum(self) -> int:
-        """crc32 of the bytes read since `begin_checksum`."""
-        self._check()
+        """Returns the CRC-32 of the bytes read since `begin_checksum`."""
+        self._update_checksum()
         return self._checksum
 
-    def _check(self) -> None:
-        while self._checked_to < self._at:
-            end = min(self._at, self._checked_to + MAX_CHECKED_BYTES)
+    def _update_checksum(self) -> None:
+        while self._checked_to < self._offset:
+            end = min(self._offset, self._checked_to + MAX_CHECKED_BYTES)
             self._checksum = crc32(self._chunk[self._checked_to : end], self._checksum)
             self._checked_to = end
 
     def _next_chunk(self) -> None:
         """Starts the next chunk, after the end of the current one."""
-        self._check()
+        self._update_checksum()
         chunk = next(self._chunks, None)
         if chunk is None:
             raise EOFError("unexpected end of data")
         self._chunk = chunk
-        self._at = self._checked_to = 0
+        self._offset = self._checked_to = 0

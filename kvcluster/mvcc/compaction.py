@@ -10,11 +10,11 @@ that did not change in that range has nothing to free, so the work is proportion
 Versions at revision c itself are kept. The next compaction begins there, and then drops the tombstones that were kept at c.
 
 A step is limited by the number of records it touches (a revision may have a million) and by the bytes of their values, because
-freeing memory takes time too. Of a key it frees the versions within the revisions that it walks, and one before them.
+freeing memory takes time too. For each key it frees the versions within the revisions that it walks, and one before them.
 
 `Store.compact_step(budget)` calls it. Its progress is not visible to clients.
 
-Upstream: mvcc/kvstore_compaction.go.
+Upstream: server/storage/mvcc/kvstore_compaction.go.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ class Compaction:
         self._cut_at_target = 0  # number of records at the compacted revision itself that are done
 
     def begin(self) -> None:
-        """To be called after each logical compaction."""
+        """Starts a physical compaction. Call it after each logical compaction."""
         self.is_done = False
         self._cut_at_target = 0
 
     def step(self, index: KeyIndex, history: EventHistory, compacted_revision: int, budget: int) -> bool:
         """Frees up to `budget` (>= 1) records. Returns whether there is more to do."""
-        left = budget
+        remaining = budget
         end = min(compacted_revision, history.last + 1)
         if history.first < end:
             changed = drop_records(history, end, budget)
@@ -54,13 +54,13 @@ class Compaction:
                 index.cut(key, revision + 1)
             if history.first < end:
                 return True
-            left = max(budget - len(changed), 1)
+            remaining = max(budget - len(changed), 1)
         if history.first == compacted_revision:
             kvs = history.records(compacted_revision, 1)[0]
             done = self._cut_at_target
-            for kv in kvs[done : done + left]:
+            for kv in kvs[done : done + remaining]:
                 index.cut(kv.key, compacted_revision)
-            self._cut_at_target = done + left
+            self._cut_at_target = done + remaining
             self.is_done = self._cut_at_target >= len(kvs)
         else:
             self.is_done = True  # compacted at 0 or 1, which have no changes
@@ -71,20 +71,20 @@ def drop_records(history: EventHistory, end: int, budget: int) -> dict[bytes, in
     """Drops up to `budget` records below revision `end` from the front of the history. Returns their keys with the last
     revision."""
     changed: dict[bytes, int] = {}
-    left, size_bytes = budget, 0
+    remaining, size_bytes = budget, 0
     revision = history.first
     for item in history.items(revision, min(budget, end - revision)):
-        is_split = isinstance(item, list) and len(item) > left
-        kvs = records_of(item)[-left:] if is_split else records_of(item)
+        is_split = isinstance(item, list) and len(item) > remaining
+        kvs = records_of(item)[-remaining:] if is_split else records_of(item)
         for kv in kvs:
             changed[kv.key] = revision
             size_bytes += kv.size_bytes
-        left -= len(kvs)
+        remaining -= len(kvs)
         if is_split:
             del item[-len(kvs) :]  # type: ignore[union-attr]  # it stays in front with what is left of it
             break
         revision += 1
-        if left <= 0 or size_bytes >= MAX_STEP_BYTES:
+        if remaining <= 0 or size_bytes >= MAX_STEP_BYTES:
             break
     history.drop_before(revision)
     return changed

@@ -9,7 +9,8 @@ by all watchers, ranges and responses. Creating a protobuf object for each would
 
 As in every proto3 encoder, fields are in the order of their numbers, a zero or empty field is not written, and a negative int64
 takes ten bytes.
-"""
+
+Upstream: api/mvccpb/kv.proto."""
 
 from __future__ import annotations
 
@@ -20,25 +21,25 @@ def encode_key_value(
     key: bytes, value: bytes, create_revision: int, mod_revision: int, version: int, lease: int
 ) -> bytes:
     """Encodes one mvccpb.KeyValue, without tag and length."""
-    parts: list[bytes] = []
+    fields: list[bytes] = []
     if key:
-        parts += (b"\x0a", encode_varint(len(key)), key)
+        fields += (b"\x0a", encode_varint(len(key)), key)
     modified = encode_varint(mod_revision)
     if create_revision:
-        parts += (b"\x10", modified if create_revision == mod_revision else encode_varint(create_revision))
+        fields += (b"\x10", modified if create_revision == mod_revision else encode_varint(create_revision))
     if mod_revision:
-        parts += (b"\x18", modified)
+        fields += (b"\x18", modified)
     if version:
-        parts += (b"\x20", encode_varint(version))
+        fields += (b"\x20", encode_varint(version))
     if value:
-        parts += (b"\x2a", encode_varint(len(value)), value)
+        fields += (b"\x2a", encode_varint(len(value)), value)
     if lease:
-        parts += (b"\x30", encode_varint(lease))
-    return b"".join(parts)
+        fields += (b"\x30", encode_varint(lease))
+    return b"".join(fields)
 
 
 def splice_event(is_delete: bool, kv_wire: bytes, prev_wire: bytes = b"") -> bytes:
-    """One element of WatchResponse.events: tag 11, length, mvccpb.Event. prev_wire empty: no prev_kv field."""
+    """Encodes one element of WatchResponse.events: tag 11, length, mvccpb.Event. An empty `prev_wire` is omitted."""
     kv_length = encode_varint(len(kv_wire))
     kind = b"\x08\x01\x12" if is_delete else b"\x12"
     length = len(kind) + len(kv_length) + len(kv_wire)

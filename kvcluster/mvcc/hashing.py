@@ -3,7 +3,7 @@
 They depend on what is visible, not on how much of a compaction has been freed. The numbers differ from etcd's (a CRC-32C of its
 records on disk); clients only compare members with each other.
 
-Upstream: mvcc/hash.go.
+Upstream: server/storage/mvcc/hash.go.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _FIELDS: Final = Struct("<IIIqqqq")
 
 def hash_at(index: KeyIndex, revision: int) -> int:
     """Hashes the pairs that a read at `revision` returns, in key order."""
-    crc = crc32(b"store")  # not 0, which clients take for a missing field
+    crc = crc32(b"store")  # not 0, which clients mistake for a missing field
     versions = (version_at(index.versions_of(key), revision) for key in index.keys_between(b"", TO_THE_END))
     return _add(crc, (kv for kv in versions if kv is not None))
 

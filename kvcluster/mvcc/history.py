@@ -60,14 +60,14 @@ class EventHistory:
             self._age(len(newest))
 
     def append_records(self, kvs: KeyValue | list[KeyValue]) -> None:
-        """Adds a past revision without events: they are created if a watcher asks for them. kvs: a list if there are several."""
+        """Adds a past revision as its record, or a list of several. Events are created when a watcher needs them."""
         self._newest.append(kvs)
         self.last += 1
         if len(self._newest) == self._size:
             self._age(self._size)
 
     def _age(self, count: int) -> None:
-        """Condenses the revisions that are a block older than the newest ones. count: the length of the newest block."""
+        """Condenses the revisions that are a block older than the newest ones. `count` is the newest block's length."""
         if len(self._blocks) > 1:
             block, begin = self._blocks[-2], (count - 1) // STEP * STEP
             pack = self._replaced.add
@@ -79,7 +79,7 @@ class EventHistory:
             self._blocks.append(self._newest)
 
     def items(self, from_revision: int, limit: int) -> list[Item]:
-        """The stored changes of up to `limit` revisions, beginning with from_revision.
+        """Returns the stored changes of up to `limit` revisions, beginning with from_revision.
 
         from_revision must not be below `first`. The items belong to the history: do not change them. A compaction may later take
         records from the end of a list below the compacted revision.
@@ -95,7 +95,7 @@ class EventHistory:
         return found
 
     def records(self, from_revision: int, limit: int) -> list[list[KeyValue]]:
-        """The changed records of each of those revisions, in order; do not change them."""
+        """Returns the changed records of each of those revisions, in order; do not change them."""
         return [records_of(item) for item in self.items(from_revision, limit)]
 
     def drop_before(self, revision: int) -> None:
@@ -115,7 +115,7 @@ class EventHistory:
         self._start += end_number * size
 
     def check_invariants(self) -> None:
-        """For tests: raises AssertionError if an invariant is broken."""
+        """Raises AssertionError if an invariant is broken. For tests."""
         assert sum(map(len, self._blocks)) == self.last + 1 - self._start
         assert self._newest is self._blocks[-1] and len(self._newest) < self._size
         assert all(len(block) == self._size for block in self._blocks[:-1])
@@ -135,14 +135,14 @@ def records_of(item: Item) -> list[KeyValue]:
 
 
 def events_of(item: Item, find_before: FindBefore) -> Batch:
-    """The events of a revision. find_before: returns the previous version of a stored one."""
+    """Returns the events of a revision. `find_before` returns the previous version of a stored one."""
     if isinstance(item, tuple):
         return item
     return tuple(Event(PUT if kv.version else DELETE, kv, find_before(kv), True) for kv in records_of(item))
 
 
 def _condense(batch: Batch, pack: Callable[[KeyValue], None] | None = None) -> KeyValue | list[KeyValue]:
-    """pack: called with large versions that were replaced."""
+    """Reduces events to their records, and calls `pack` with each large version that was replaced."""
     for event in batch:
         replaced = event.retire()
         if replaced is not None and pack is not None:

@@ -1,4 +1,4 @@
-"""The key index: a hash table for single keys, and sorted lists for ranges. Upstream: mvcc/index.go.
+"""The key index: a hash table for single keys, and sorted lists for ranges. Upstream: server/storage/mvcc/index.go.
 
 It contains the state that puts and deletes change. Current revision, transactions and history are in store.py and txn.py, which
 also determine the revision of each change.
@@ -41,12 +41,12 @@ VERSION_OVERHEAD_BYTES: Final = 64
 
 
 def version_size_bytes(kv: KeyValue) -> int:
-    """Size of one stored version, as counted for --quota-backend-bytes."""
+    """Returns the size of one stored version, as counted for --quota-backend-bytes."""
     return len(kv.key) + kv.size_bytes + VERSION_OVERHEAD_BYTES
 
 
 TABLES: Final = 64
-"""Must be a power of two."""
+"""Number of hash tables. It must be a power of two."""
 
 _MASK: Final = TABLES - 1
 
@@ -140,22 +140,22 @@ class KeyIndex:
         versions = self.tables[hash(key) & _MASK].get(key)
         if versions is None:
             return
-        gone = superseded(versions, revision)
-        if not gone:
+        dropped = superseded(versions, revision)
+        if not dropped:
             return
         listed = as_list(versions)
-        self.size_bytes -= sum(map(version_size_bytes, listed[:gone]))
-        if gone == len(listed):
+        self.size_bytes -= sum(map(version_size_bytes, listed[:dropped]))
+        if dropped == len(listed):
             del self.tables[hash(key) & _MASK][key]
             self.dead.remove(key)
-        elif gone == len(listed) - 1:
+        elif dropped == len(listed) - 1:
             self.tables[hash(key) & _MASK][key] = listed[-1]
         else:
-            del listed[:gone]
+            del listed[:dropped]
 
     def load(self, kvs: Iterable[KeyValue]) -> None:
         """Adds versions from a snapshot, each the newest of its key so far; a tombstone if its version is 0."""
-        created: list[bytes] = []  # live keys: many at once are sorted in less time
+        created: list[bytes] = []  # Live keys are inserted in bulk, which is faster.
         size_bytes = 0
         for kv in kvs:
             key = kv.key
@@ -173,16 +173,16 @@ class KeyIndex:
             if (before.version == 0) != (kv.version == 0):
                 self.live.update(created)  # the key may be one of them
                 created.clear()
-                gone, come = (self.dead, self.live) if kv.version else (self.live, self.dead)
-                gone.remove(key)
-                come.add(key)
+                source, target = (self.dead, self.live) if kv.version else (self.live, self.dead)
+                source.remove(key)
+                target.add(key)
         self.live.update(created)
         self.size_bytes += size_bytes
 
     # -- reads ------------------------------------------------------------------------------------------------------
 
     def find(self, key: bytes) -> KeyValue | None:
-        """The newest version; None if the key does not exist."""
+        """Returns the newest version, or None if the key does not exist."""
         versions = self.tables[hash(key) & _MASK].get(key)
         if versions is None:
             return None
@@ -190,24 +190,24 @@ class KeyIndex:
         return kv if kv.version else None
 
     def find_at(self, key: bytes, revision: int) -> KeyValue | None:
-        """The version that a read at `revision` returns."""
+        """Returns the version that a read at `revision` returns."""
         versions = self.tables[hash(key) & _MASK].get(key)
         return None if versions is None else version_at(versions, revision)
 
     def versions_of(self, key: bytes) -> Versions:
-        """All versions of a key that the index contains."""
+        """Returns all versions of a key that the index contains."""
         return self.tables[hash(key) & _MASK][key]
 
     def find_before(self, kv: KeyValue) -> KeyValue | None:
-        """The live version before `kv`, which must be stored here."""
+        """Returns the live version before `kv`, which must be stored here."""
         return version_before(self.versions_of(kv.key), kv)
 
     def live_keys(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
-        """The live keys of [key, range_end), in order."""
+        """Returns the live keys of [key, range_end), in order."""
         return _between(self.live, key, range_end)
 
     def count(self, key: bytes, range_end: bytes) -> int:
-        """The number of live keys in [key, range_end), by two binary searches."""
+        """Returns the number of live keys in [key, range_end), by two binary searches."""
         if not range_end:
             return 0 if self.find(key) is None else 1
         stop = len(self.live) if range_end == TO_THE_END else self.live.bisect_left(range_end)
@@ -216,7 +216,7 @@ class KeyIndex:
     def select_newest(
         self, key: bytes, range_end: bytes, limit: int, count_only: bool
     ) -> tuple[list[KeyValue], int, bool]:
-        """(pairs, count, more) of the newest state."""
+        """Returns (pairs, count, more) of the newest state."""
         if not range_end:
             kv = self.find(key)
             if kv is None:
@@ -234,7 +234,7 @@ class KeyIndex:
     def select_at(
         self, key: bytes, range_end: bytes, revision: int, limit: int, count_only: bool
     ) -> tuple[list[KeyValue], int, bool]:
-        """(pairs, count, more) at a past revision. Visits every key of the range, which the count needs."""
+        """Returns (pairs, count, more) at a past revision. Visits every key of the range, which the count needs."""
         if not range_end:
             kv = self.find_at(key, revision)
             kvs = [] if kv is None else [kv]
@@ -248,7 +248,7 @@ class KeyIndex:
         return kvs, len(kvs), False
 
     def keys_between(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
-        """All keys of the range, live and dead, in order."""
+        """Returns all keys of the range, live and dead, in order."""
         live = _between(self.live, key, range_end)
         if not self.dead:
             return live
@@ -256,14 +256,14 @@ class KeyIndex:
         return iter(sorted([*live, *_between(self.dead, key, range_end)]))
 
     def keys_from(self, key: bytes, count: int) -> list[bytes]:
-        """The next `count` keys from `key` on, live and dead, in order."""
+        """Returns the next `count` keys from `key` on, live and dead, in order."""
         live = list(islice(self.live.irange(key), count))
         if not self.dead:
             return live
         return sorted([*live, *islice(self.dead.irange(key), count)])[:count]
 
     def check_invariants(self) -> None:
-        """For tests: raises AssertionError if an invariant is broken."""
+        """Raises AssertionError if an invariant is broken. For tests."""
         live, dead = list(self.live), list(self.dead)
         assert live == sorted(
             key for table in self.tables for key, versions in table.items() if newest_of(versions).version

@@ -4,7 +4,7 @@ Most keys have one version, for which a list would take as much memory as the re
 or a list of two or more. Compaction turns a list of one back into the KeyValue.
 
 etcd keeps the revisions of a key in *generations* (etcd: mvcc/key_index.go): a generation begins with the put that creates the
-key and ends with a tombstone. Here all generations are in ONE list, separated by the tombstones; a KeyValue knows its
+key and ends with a tombstone. Here all generations are in ONE list, separated by the tombstones; a KeyValue has its
 create_revision and version, so a generation needs no record of its own. An example:
 
     put a=1     revision 2        a@2 v1
@@ -37,17 +37,17 @@ _mod_revision = attrgetter("mod_revision")
 
 
 def newest_of(versions: Versions) -> KeyValue:
-    """The newest version, which may be a tombstone."""
+    """Returns the newest version, which may be a tombstone."""
     return versions[-1] if isinstance(versions, list) else versions
 
 
 def as_list(versions: Versions) -> list[KeyValue]:
-    """All versions, oldest first. Read only: it may be the stored list."""
+    """Returns all versions, oldest first. Read only: it may be the stored list."""
     return versions if isinstance(versions, list) else [versions]
 
 
 def version_at(versions: Versions, revision: int) -> KeyValue | None:
-    """The live version that a read at `revision` returns; None if the key did not exist or was deleted."""
+    """Returns the live version that a read at `revision` returns; None if the key did not exist or was deleted."""
     newest = newest_of(versions)
     if newest.mod_revision > revision:
         if not isinstance(versions, list):
@@ -60,7 +60,7 @@ def version_at(versions: Versions, revision: int) -> KeyValue | None:
 
 
 def version_before(versions: Versions, kv: KeyValue) -> KeyValue | None:
-    """The live version that `kv` replaced; None if it created the key. `kv` must be one of `versions`."""
+    """Returns the live version that `kv` replaced; None if it created the key. `kv` must be one of `versions`."""
     if not isinstance(versions, list):
         return None
     position = bisect_left(versions, kv.mod_revision, key=_mod_revision)
@@ -71,10 +71,10 @@ def version_before(versions: Versions, kv: KeyValue) -> KeyValue | None:
 
 
 def superseded(versions: Versions, revision: int) -> int:
-    """The number of versions at the front that no read or watch at `revision` or later can see.
+    """Returns the number of versions at the front that no read or watch at `revision` or later can see.
 
-    The newest version at or below `revision` stays. If it is a tombstone it goes, unless it is exactly at `revision` (as in etcd
-    3.4.34 and 3.5.16).
+    The newest version at or below `revision` is kept. A tombstone is dropped, unless it is exactly at `revision` (as in
+    etcd 3.4.34 and 3.5.16).
     """
     position = 0
     for kv in as_list(versions):  # linear, not binary: the work is proportional to what is dropped

@@ -9,11 +9,11 @@ watchers see is encoded once. The cached bytes are as large as the values, so th
 again on the next use:
 
     for a watcher, small          cached in the event and its records for as long as the history keeps the event
-    for a watcher, large          the same, but counted towards KEPT_BYTES
-    for a reader                  counted towards KEPT_BYTES; beyond it the oldest are dropped
-    for a watcher of the past     cached only in the event, which goes after delivery
+    for a watcher, large          the same, but counted towards WIRE_CACHE_BYTES
+    for a reader                  counted towards WIRE_CACHE_BYTES; beyond it the oldest are dropped
+    for an unsynced watcher       cached only in the event, which is dropped after delivery
 
-KEPT_BYTES is a limit for the process, not for each store: a record does not know its store, and a reference to it would cost more
+WIRE_CACHE_BYTES is a limit for the process, not for each store: a record has no reference to its store, which would cost more
 memory than the cache saves.
 
 These are classes with __slots__: tuples could not fill the bytes in later, and frozen dataclasses take four times as long to
@@ -37,7 +37,7 @@ from kvcluster.mvcc.encoding import encode_key_value, splice_event
 PUT: Final = 0
 DELETE: Final = 1
 
-KEPT_BYTES: Final = 16 << 20
+WIRE_CACHE_BYTES: Final = 16 << 20
 """Limit of the cached encoded bytes of all records of the process together."""
 
 SMALL_BYTES: Final = 4096
@@ -93,14 +93,14 @@ class KeyValue:
             wire = self._wire = encode_key_value(
                 self.key, self.value, self.create_revision, self.mod_revision, self.version, self.lease
             )
-            _keep(self, len(wire))
+            _add_to_cache(self, len(wire))
         return wire
 
-    def forget_wires(self) -> None:
+    def clear_wire_cache(self) -> None:
         self._wire = None
 
     def without_value(self) -> KeyValue:
-        """A copy without the value, for keys_only responses."""
+        """Returns a copy without the value, for keys_only responses."""
         return KeyValue(self.key, b"", self.create_revision, self.mod_revision, self.version, self.lease)
 
     def _fields(self) -> tuple[bytes, bytes, int, int, int, int]:
@@ -122,7 +122,7 @@ class KeyValue:
 class Event:
     """One change of one key. `type` is PUT or DELETE; `prev` is None for a put that created the key.
 
-    is_past: created again for a watcher of the past; its bytes are not cached in the records.
+    `is_past` marks an event that was recreated for an unsynced watcher. Its bytes are not cached in the records.
     """
 
     __slots__ = ("type", "kv", "prev", "is_past", "_wire", "_wire_with_prev")
@@ -136,17 +136,17 @@ class Event:
         self._wire_with_prev: bytes | None = None
 
     def wire(self) -> bytes:
-        """The event as an element of WatchResponse.events (tag 11 + length + mvccpb.Event), without prev_kv."""
+        """Returns the event as an element of WatchResponse.events (tag 11, length, mvccpb.Event), without prev_kv."""
         wire = self._wire
         if wire is None:
             kv = self.kv
             wire = self._wire = splice_event(self.type == DELETE, kv._wire or _wire_for(self, kv))
             if len(wire) > SMALL_BYTES:
-                _keep(self, len(wire))
+                _add_to_cache(self, len(wire))
         return wire
 
     def wire_with_prev(self) -> bytes:
-        """The same with prev_kv, if there is a previous version."""
+        """Returns the same as `wire`, with prev_kv if there is a previous version."""
         prev = self.prev
         if prev is None:
             return self.wire()
@@ -157,13 +157,13 @@ class Event:
             wire = splice_event(self.type == DELETE, kv_wire, prev._wire or _wire_for(self, prev))
             self._wire_with_prev = wire
             if len(wire) > SMALL_BYTES:
-                _keep(self, len(wire))
+                _add_to_cache(self, len(wire))
         return wire
 
     def retire(self) -> KeyValue | None:
-        """Called when the history drops the event: removes the cached bytes of its records.
+        """Clears the cached bytes of the event's records. Called when the history drops the event.
 
-        Returns the previous one if compressing it may be worth it.
+        Returns the previous version if it is large enough to compress.
         """
         self.is_past = True
         self.kv._wire = None
@@ -173,7 +173,7 @@ class Event:
         prev._wire = None
         return prev if len(prev._value) >= MIN_BYTES else None
 
-    def forget_wires(self) -> None:
+    def clear_wire_cache(self) -> None:
         self._wire = self._wire_with_prev = None
 
     def __repr__(self) -> str:
@@ -181,7 +181,14 @@ class Event:
 
 
 class RangeResult(NamedTuple):
-    """kvs in key order, cut to the limit; count ignores the limit; revision is the store's current one, not the requested one."""
+    """The result of a range read.
+
+    Attributes:
+        kvs: The pairs in key order, up to the limit.
+        count: The number of pairs, regardless of the limit.
+        revision: The store's current revision, not the requested one.
+        more: Whether the limit has left out pairs.
+    """
 
     kvs: list[KeyValue]
     count: int  # type: ignore[assignment]  # hides tuple.count
@@ -189,12 +196,12 @@ class RangeResult(NamedTuple):
     more: bool
 
     def body(self) -> bytes:
-        """The encoded RangeResponse without its header: header bytes + body is the response."""
+        """Returns the encoded RangeResponse without its header, which the caller prepends."""
         return b"".join(encode_range_body(self.kvs, more=self.more, count=self.count))
 
 
-_kept: deque[tuple[KeyValue | Event, int]] = deque()
-_kept_bytes = 0
+_wire_cache: deque[tuple[KeyValue | Event, int]] = deque()
+_wire_cache_bytes = 0
 
 
 def _wire_for(event: Event, kv: KeyValue) -> bytes:
@@ -203,37 +210,37 @@ def _wire_for(event: Event, kv: KeyValue) -> bytes:
     if not event.is_past:
         kv._wire = wire
         if len(wire) > SMALL_BYTES:
-            _keep(kv, len(wire))
+            _add_to_cache(kv, len(wire))
     return wire
 
 
-def _keep(owner: KeyValue | Event, size_bytes: int) -> None:
-    """Counts cached bytes; drops the oldest ones if there are too many, but never the newest."""
-    global _kept_bytes
-    _kept.append((owner, size_bytes))
-    _kept_bytes += size_bytes
-    if _kept_bytes > KEPT_BYTES:
-        trim_wire_cache(KEPT_BYTES)
+def _add_to_cache(owner: KeyValue | Event, size_bytes: int) -> None:
+    """Accounts for cached bytes. Over the limit it evicts the oldest, but never the newest."""
+    global _wire_cache_bytes
+    _wire_cache.append((owner, size_bytes))
+    _wire_cache_bytes += size_bytes
+    if _wire_cache_bytes > WIRE_CACHE_BYTES:
+        trim_wire_cache(WIRE_CACHE_BYTES)
 
 
 def trim_wire_cache(max_bytes: int = 0) -> None:
-    """Drops the oldest cached bytes, but never the newest. The cache keeps records alive, also those of discarded stores."""
-    global _kept_bytes
-    while _kept_bytes > max_bytes and len(_kept) > 1:
-        oldest, size_bytes = _kept.popleft()
-        _kept_bytes -= size_bytes
-        oldest.forget_wires()
+    """Evicts the oldest cached bytes, but never the newest. The cache keeps records alive, even of discarded stores."""
+    global _wire_cache_bytes
+    while _wire_cache_bytes > max_bytes and len(_wire_cache) > 1:
+        oldest, size_bytes = _wire_cache.popleft()
+        _wire_cache_bytes -= size_bytes
+        oldest.clear_wire_cache()
 
 
-_pair_heads: dict[int, bytes] = {}
+_pair_prefixes: dict[int, bytes] = {}
 """Cache: size of a pair → tag and length of RangeResponse.kvs. Only small pairs, whose sizes repeat often."""
 
 
-def _pair_head(size: int) -> bytes:
-    head = b"\x12" + encode_varint(size)
+def _pair_prefix(size: int) -> bytes:
+    prefix = b"\x12" + encode_varint(size)
     if size < 0x4000:
-        _pair_heads[size] = head
-    return head
+        _pair_prefixes[size] = prefix
+    return prefix
 
 
 def encode_range_body(kvs: Iterable[KeyValue], *, more: bool, count: int) -> list[bytes]:
@@ -243,30 +250,30 @@ def encode_range_body(kvs: Iterable[KeyValue], *, more: bool, count: int) -> lis
     own, so a response that nobody reads takes little memory.
     """
     pieces: list[bytes] = []
-    parts: list[bytes] = []
+    fields: list[bytes] = []
     for kv in kvs:
         if len(kv._value) > SMALL_BYTES:
             before, after = _encode_around_value(kv)
-            parts += (_pair_head(len(before) + kv.size_bytes + len(after)), before)
-            pieces += (b"".join(parts), kv.value)
-            parts = [after]
+            fields += (_pair_prefix(len(before) + kv.size_bytes + len(after)), before)
+            pieces += (b"".join(fields), kv.value)
+            fields = [after]
             continue
         wire = kv.wire
         size = len(wire)
-        head = _pair_heads.get(size)
-        if head is None:
-            head = _pair_head(size)
-        parts += (head, wire)
+        prefix = _pair_prefixes.get(size)
+        if prefix is None:
+            prefix = _pair_prefix(size)
+        fields += (prefix, wire)
     if more:
-        parts.append(b"\x18\x01")
+        fields.append(b"\x18\x01")
     if count:
-        parts += (b"\x20", encode_varint(count))
-    pieces.append(b"".join(parts))
+        fields += (b"\x20", encode_varint(count))
+    pieces.append(b"".join(fields))
     return pieces
 
 
 def _encode_around_value(kv: KeyValue) -> tuple[bytes, bytes]:
-    """The bytes of an mvccpb.KeyValue before and after its value, which is not empty."""
+    """Returns the bytes of an mvccpb.KeyValue before and after its value, which is not empty."""
     without = encode_key_value(kv.key, b"", kv.create_revision, kv.mod_revision, kv.version, 0)
     after = b"\x30" + encode_varint(kv.lease) if kv.lease else b""
     return b"".join((without, b"\x2a", encode_varint(kv.size_bytes))), after

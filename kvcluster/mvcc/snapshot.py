@@ -52,11 +52,11 @@ _COUNTS: Final = Struct("<qqQQ")
 _BATCH: Final = Struct("<I")
 _RECORD: Final = Struct("<IIqqqq")
 _SINGLE: Final = Struct("<IIIqqqq")
-"""The head of a batch of one record, and that of the record."""
+"""The header of a batch of one record, followed by the header of the record."""
 
 
 def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> bytes:
-    """Encodes the whole snapshot at once; see the module."""
+    """Encodes the whole snapshot at once."""
     base: list[KeyValue] = []
     for key in index.keys_between(b"", TO_THE_END) if compacted_revision > 0 else ():
         kv = version_at(index.versions_of(key), compacted_revision)
@@ -67,11 +67,11 @@ def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compa
 
 
 def encode_versions(versions: Iterable[KeyValue], compacted_revision: int, bump_revision: int = 0) -> bytes:
-    """Encodes the snapshot of a store with these versions, which are in the order of their revisions; it may lack compacted ones.
+    """Encodes the snapshot of a store with these versions, given in revision order. Compacted ones may be missing.
 
-    bump_revision: how much to raise the store's revision; if it is raised, everything before the new one is compacted. So are
-    revisions before a gap, which etcd leaves when it raises the revision. The newest revision always has a change; if it is
-    missing, because etcd has dropped its tombstones, it gets one of a key that never existed.
+    `bump_revision` is added to the store's revision, and everything before the new revision is then compacted. So are
+    revisions before a gap, which etcd leaves when it bumps the revision. The newest revision always has a change: if
+    etcd has dropped its tombstones, it gets a tombstone of a key that never existed.
     """
     batches: dict[int, list[KeyValue]] = {}
     for kv in versions:
@@ -95,11 +95,11 @@ def encode_versions(versions: Iterable[KeyValue], compacted_revision: int, bump_
 def _encode(
     base: Sequence[KeyValue], batches: Sequence[Sequence[KeyValue]], revision: int, compacted_revision: int
 ) -> bytes:
-    parts = list(map(_encode_record, base))
+    pieces = list(map(_encode_record, base))
     for kvs in batches:
-        parts.append(_BATCH.pack(len(kvs)))
-        parts += map(_encode_record, kvs)
-    body = _COUNTS.pack(revision, compacted_revision, len(base), len(batches)) + b"".join(parts)
+        pieces.append(_BATCH.pack(len(kvs)))
+        pieces += map(_encode_record, kvs)
+    body = _COUNTS.pack(revision, compacted_revision, len(base), len(batches)) + b"".join(pieces)
     return _HEADER.pack(_MAGIC, _VERSION, 0, crc32(body), len(body)) + body
 
 
@@ -110,19 +110,19 @@ def _encode_record(kv: KeyValue) -> bytes:
 
 
 class SnapshotEncoder:
-    """Encodes in steps, as chunks, what encode_snapshot would return now. Created by Store.begin_snapshot.
+    """Incremental form of `encode_snapshot`, which produces chunks. Created by Store.begin_snapshot.
 
-    When `step` has returned False, the joined `chunks` are the snapshot. They are never joined here, because allocating, filling
-    and freeing a large block of memory takes long. The creator must prevent that anything visible now is freed before the last
-    step.
+    When `step` has returned False, the joined `chunks` are the snapshot. They are never joined here, because
+    allocating, filling and freeing a large block of memory is slow. The creator must not free anything that is visible
+    now before the last step.
     """
 
-    __slots__ = ("chunks", "size_bytes", "_parts", "_index", "_history", "_revision", "_compacted_revision", "_work")
+    __slots__ = ("chunks", "size_bytes", "_buffer", "_index", "_history", "_revision", "_compacted_revision", "_work")
 
     def __init__(self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> None:
         self.chunks: list[bytes] = [b""]  # the first is for the header, which is written last
         self.size_bytes = 0
-        self._parts: list[bytes] = []
+        self._buffer: list[bytes] = []
         self._index = index
         self._history = history
         self._revision = revision
@@ -139,13 +139,13 @@ class SnapshotEncoder:
             if budget <= 0 or left_bytes <= 0:
                 is_more = True
                 break
-        if self._parts:
-            self.chunks.append(b"".join(self._parts))
-            self._parts.clear()
+        if self._buffer:
+            self.chunks.append(b"".join(self._buffer))
+            self._buffer.clear()
         return is_more
 
     def _write(self) -> Iterator[int]:
-        """Does all the work. After each small step it yields the number of bytes processed."""
+        """Encodes the snapshot, and yields the number of bytes processed after each small step."""
         base = 0
         if self._compacted_revision > 0:
             for kv in self._base_pairs():
@@ -171,13 +171,13 @@ class SnapshotEncoder:
         self.chunks[0] = _HEADER.pack(_MAGIC, _VERSION, 0, checksum, length) + counts
         self.size_bytes += len(self.chunks[0])
 
-    def _add(self, part: bytes) -> int:
-        self._parts.append(part)
-        self.size_bytes += len(part)
-        return len(part)
+    def _add(self, data: bytes) -> int:
+        self._buffer.append(data)
+        self.size_bytes += len(data)
+        return len(data)
 
     def _base_pairs(self) -> Iterator[KeyValue | None]:
-        """The base pairs in key order; None for a key without one."""
+        """Yields the base pairs in key order, and None for a key without one."""
         index, compacted_revision = self._index, self._compacted_revision
         key = b""
         while keys := index.keys_from(key, STRIDE):
@@ -209,12 +209,12 @@ class SnapshotDecoder:
         self.index = KeyIndex()
         self.history = EventHistory(0)
         self.revision = self.compacted_revision = 0
-        self._left_records = self._left_bytes = 0  # of the current step
+        self._left_records = self._left_bytes = 0  # the remaining budget of the current step
         self._source = source
         self._work = self._read()
 
     def step(self, budget: int) -> bool:
-        """Reads up to `budget` records; 0: all, which takes less time. Returns whether there is more to do."""
+        """Reads up to `budget` records, or all if it is 0, which is faster. Returns whether there is more to do."""
         self._left_records, self._left_bytes = (budget, MAX_STEP_BYTES) if budget else (ALL, ALL)
         try:
             for size_bytes in self._work:
@@ -227,7 +227,7 @@ class SnapshotDecoder:
         return False
 
     def _read(self) -> Iterator[int]:
-        """Does all the work. After each small step it yields the number of bytes processed."""
+        """Decodes the snapshot, and yields the number of bytes processed after each small step."""
         source = self._source
         checksum = _check_header(source)
         yield from self._read_body()
@@ -268,33 +268,42 @@ class SnapshotDecoder:
                     yield 0
 
     def _read_single_changes(self) -> int:
-        """Reads revisions with one change, which are nearly all, as far as the step and the current chunk go. Returns their size;
-        0: the next revision has to be read in another way."""
+        """Reads revisions with one change, which are nearly all, up to the end of the step or the current chunk.
+
+        Returns the number of bytes read, or 0 if the next revision needs the general path.
+        """
         data, begin, end = self._source.unread()
-        unpack, head_size = _SINGLE.unpack_from, _SINGLE.size
+        unpack, header_size = _SINGLE.unpack_from, _SINGLE.size
         step_end = begin + self._left_bytes
         first = self.history.last + 1
         kvs: list[KeyValue] = []
-        at = begin
+        offset = begin
         for revision in range(first, min(first + self._left_records, self.revision + 1)):
-            key_at = at + head_size
-            if key_at > end or at >= step_end:
+            key_offset = offset + header_size
+            if key_offset > end or offset >= step_end:
                 break
-            count, key_length, value_length, create_revision, mod_revision, version, lease = unpack(data, at)
-            value_at = key_at + key_length
-            next_at = value_at + value_length
-            if count != 1 or next_at > end or mod_revision != revision:
-                break  # the caller reads it, or finds the damage
+            count, key_length, value_length, create_revision, mod_revision, version, lease = unpack(data, offset)
+            value_offset = key_offset + key_length
+            next_offset = value_offset + value_length
+            if count != 1 or next_offset > end or mod_revision != revision:
+                break  # the caller reads it, or detects the corruption
             kvs.append(
-                KeyValue(data[key_at:value_at], data[value_at:next_at], create_revision, revision, version, lease)
+                KeyValue(
+                    data[key_offset:value_offset],
+                    data[value_offset:next_offset],
+                    create_revision,
+                    revision,
+                    version,
+                    lease,
+                )
             )
-            at = next_at
-        self._source.skip(at - begin)
+            offset = next_offset
+        self._source.skip(offset - begin)
         self.index.load(kvs)
         for kv in kvs:
             self.history.append_records(kv)
         self._left_records -= max(len(kvs) - 1, 0)  # `step` counts one
-        return at - begin
+        return offset - begin
 
     def _read_record(self) -> KeyValue:
         read = self._source.read

@@ -1,4 +1,4 @@
-"""The MVCC store: etcd's key space with its revisions, in memory. Upstream: mvcc/kvstore.go.
+"""The MVCC store: etcd's key space with its revisions, in memory. Upstream: server/storage/mvcc/kvstore.go.
 
 `Store` serves reads at any revision that is not compacted, creates one revision for every write, and keeps the events of each
 revision for watchers that start in the past. It does not validate requests (empty keys, leases, quota: kvcluster/apply and rpc
@@ -99,16 +99,17 @@ class Store:
     # -- reads ------------------------------------------------------------------------------------------------------
 
     def get(self, key: bytes) -> KeyValue | None:
-        """The newest version of one key: the fast path of reads."""
+        """Returns the newest version of one key. This is the fast path of reads."""
         return self._index.find(key)
 
     def range(
         self, key: bytes, range_end: bytes = b"", *, revision: int = 0, limit: int = 0, count_only: bool = False
     ) -> RangeResult:
-        """The pairs of [key, range_end) in key order, at `revision` (<= 0: the newest).
+        """Returns the pairs of [key, range_end) in key order, at `revision` (<= 0: the newest).
 
-        range_end: empty = only `key`; one zero byte = every key from `key` on. The result is empty if key >= range_end. limit <=
-        0: no limit. Raises CompactedError below the compacted revision, FutureRevisionError above the current one.
+        An empty `range_end` selects only `key`; one zero byte selects every key from `key` on. The result is empty if
+        key >= range_end. A `limit` <= 0 means no limit. Raises CompactedError below the compacted revision, and
+        FutureRevisionError above the current one.
         """
         if revision <= 0 or revision == self.revision:
             kvs, count, more = self._index.select_newest(key, range_end, limit, count_only)
@@ -130,7 +131,7 @@ class Store:
     # -- history ----------------------------------------------------------------------------------------------------
 
     def batches(self, from_revision: int, limit_revisions: int) -> list[Batch]:
-        """The events of up to `limit_revisions` revisions, beginning with from_revision; all keys.
+        """Returns the events of up to `limit_revisions` revisions, beginning with from_revision, for all keys.
 
         The batches may belong to the store: do not change them. Raises CompactedError below the compacted revision.
         """
@@ -142,17 +143,20 @@ class Store:
         items = self._history.items(from_revision, limit_revisions)
         if items and from_revision == self.compacted_revision:  # the versions before it have been compacted
             items[0] = records_of(items[0])
-            return [events_of(items[0], _nothing), *(events_of(item, self._index.find_before) for item in items[1:])]
+            return [
+                events_of(items[0], _no_previous),
+                *(events_of(item, self._index.find_before) for item in items[1:]),
+            ]
         find_before = self._index.find_before
         return [events_of(item, find_before) for item in items]
 
     def events(
         self, key: bytes, range_end: bytes, from_revision: int, to_revision: int = 0, limit_revisions: int = 0
     ) -> list[tuple[int, list[Event]]]:
-        """[(revision, its events in the range)], without revisions that have no such events.
+        """Returns (revision, its events in the range) for each revision that has such events.
 
-        Both revisions are included; to_revision 0 = the current one; limit_revisions 0 = no limit on revisions found.
-        Raises CompactedError below the compacted revision.
+        Both bounds are inclusive. A `to_revision` of 0 means the current one, and a `limit_revisions` of 0 means no
+        limit. Raises CompactedError below the compacted revision.
         """
         self._check_not_compacted(from_revision)
         revision = max(from_revision, self._history.first)
@@ -194,7 +198,7 @@ class Store:
         """
         if budget < 1:
             raise ValueError("budget must be at least 1 record")
-        if self._holds:  # perhaps on the content before the last `adopt`
+        if self._holds:  # a walk may still be reading the content from before the last `adopt`
             return not self._compaction.is_done
         if self._compaction.is_done or self._is_held:
             return self._old_state.free(budget) or not self._compaction.is_done
@@ -206,7 +210,7 @@ class Store:
             pass
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
-        """Keeps this value of `key` compressed, because the caller does. Does nothing if the store has another, or none."""
+        """Replaces this value of `key` with the caller's compressed copy. Does nothing if the stored value differs."""
         kv = self._index.find_at(key, revision)
         if kv is not None and not kv.is_packed and kv.value == value:
             kv.pack(packed)
@@ -219,12 +223,14 @@ class Store:
         return self._index.size_bytes
 
     def hash(self) -> int:
-        """CRC-32 of everything visible, with the history; equal on all members."""
+        """Returns the CRC-32 of everything visible, with the history. It is equal on all members."""
         return hash_all(self._index, self._history, self.compacted_revision)
 
     def hash_at(self, revision: int) -> int:
-        """CRC-32 of the pairs at `revision` (<= 0: the current one); equal on all members, and not changed by the compaction of
-        that revision. Raises CompactedError, FutureRevisionError.
+        """Returns the CRC-32 of the pairs at `revision` (<= 0: the current one).
+
+        It is equal on all members, and not changed by the compaction of that revision. Raises CompactedError or
+        FutureRevisionError.
         """
         if revision <= 0:
             revision = self.revision
@@ -232,7 +238,7 @@ class Store:
         return hash_at(self._index, revision)
 
     def snapshot(self) -> bytes:
-        """Everything visible, with the history that watchers may need, as bytes with a checksum."""
+        """Encodes everything visible, with the history that watchers may need, as bytes with a checksum."""
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
         return encode_snapshot(self._index, self._history, self.revision, self.compacted_revision)
@@ -250,7 +256,7 @@ class Store:
         return SnapshotEncoder(self._index, self._history, self.revision, self.compacted_revision)
 
     def end_snapshot(self) -> None:
-        """Allows physical compaction again, after the snapshot has been written or given up."""
+        """Allows physical compaction again, after the snapshot has been written or aborted."""
         self._is_held = False
 
     def begin_history(self) -> HistoryWalk:
@@ -292,7 +298,7 @@ class Store:
         self._is_held = False
 
     def check_invariants(self) -> None:
-        """For tests: raises AssertionError if an invariant is broken. Visits the whole store."""
+        """Raises AssertionError if an invariant is broken. For tests: it scans the whole store."""
         self._index.check_invariants()
         self._history.check_invariants()
         assert self._history.last == self.revision
@@ -312,5 +318,5 @@ def _in_range(candidate: bytes, key: bytes, range_end: bytes) -> bool:
     return candidate >= key and (range_end == TO_THE_END or candidate < range_end)
 
 
-def _nothing(kv: KeyValue) -> None:
+def _no_previous(kv: KeyValue) -> None:
     return None

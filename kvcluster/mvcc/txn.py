@@ -10,7 +10,7 @@ store rejects other writes while a transaction is open.
 Events are in the order of the calls (etcd's "sub" revision). The caller validates the client's request before the first change
 (duplicate keys, leases, ignore_value).
 
-Upstream: mvcc/kvstore_txn.go.
+Upstream: server/storage/mvcc/kvstore_txn.go.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from kvcluster.mvcc.records import Event, KeyValue, RangeResult
 
 
 class Txn:
-    """Created by `Store.begin()`. Every method raises RuntimeError after commit or rollback."""
+    """A write transaction, created by `Store.begin()`. Every method raises RuntimeError after commit or rollback."""
 
     __slots__ = ("_index", "_check_not_compacted", "_begin_revision", "_events", "_end", "_open")
 
@@ -72,14 +72,14 @@ class Txn:
         return removed
 
     def get(self, key: bytes) -> KeyValue | None:
-        """The newest version, including changes of this transaction."""
+        """Returns the newest version, including changes of this transaction."""
         self._must_be_open()
         return self._index.find(key)
 
     def range(
         self, key: bytes, range_end: bytes = b"", *, revision: int = 0, limit: int = 0, count_only: bool = False
     ) -> RangeResult:
-        """Like Store.range. The newest state includes changes of this transaction; a given revision does not.
+        """Reads like Store.range. The newest state includes changes of this transaction; a given revision does not.
 
         A given revision is compared with the state before the transaction. Raises CompactedError, FutureRevisionError. A negative
         one means the newest, as in Store.range, but raises CompactedError once the store has been compacted (as in etcd).
@@ -96,14 +96,14 @@ class Txn:
         return RangeResult(kvs, count, self.revision, more)
 
     def commit(self) -> list[Event]:
-        """Ends the transaction. Returns its events, all with revision `self.revision`; empty if nothing changed."""
+        """Commits the transaction. Returns its events, all with revision `self.revision`; empty if nothing changed."""
         self._must_be_open()
         self._open = False
         self._end(self._events)
         return self._events
 
     def rollback(self) -> None:
-        """Ends the transaction and reverts every change. Does nothing after a commit or rollback."""
+        """Aborts the transaction and reverts every change. Does nothing after a commit or rollback."""
         if not self._open:
             return
         self._open = False

@@ -28,11 +28,11 @@ class HistoryWalk:
         self._history = history
 
     def versions(self) -> Iterator[tuple[int, KeyValue] | None]:
-        """Yields (position within its revision, version); a tombstone has version 0. Yields None sometimes, if searching takes
-        long.
+        """Yields (sub-revision, version); a tombstone has version 0. During a long search it yields None, to end a
+        step.
 
-        The position of versions older than the compacted revision is not stored any more; they are numbered again in the order of
-        keys.
+        The sub-revision of versions older than the compacted revision is no longer stored; they are renumbered in key
+        order.
         """
         base: list[tuple[int, bytes, KeyValue]] = []
         if self.compacted_revision > 0:
@@ -45,11 +45,11 @@ class HistoryWalk:
                     yield None
                 key += b"\0"  # the smallest key after it
             base.sort(key=lambda entry: entry[:2])
-        before, place = 0, 0
+        previous, sub_revision = 0, 0
         for revision, _, kv in base:
-            place = place + 1 if revision == before else 0
-            before = revision
-            yield place, kv
+            sub_revision = sub_revision + 1 if revision == previous else 0
+            previous = revision
+            yield sub_revision, kv
         first, end = max(self.compacted_revision, FIRST_CHANGE), self.revision + 1
         for start in range(first, end, STRIDE):
             for kvs in self._history.records(start, min(STRIDE, end - start)):

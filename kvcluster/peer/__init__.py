@@ -1,17 +1,20 @@
-"""Peer transports, over TCP or in memory. They may drop messages, and never block. Upstream: rafthttp."""
+"""Peer transports, over TCP or in memory. They may drop messages, and never block.
+
+Upstream: server/etcdserver/api/rafthttp.
+"""
 
 from collections.abc import Sequence
 from typing import Protocol
 
 from kvcluster.member import PeerMessage
-from kvcluster.peer.handshake import ask_membership
+from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.memory import MemoryNetwork
 from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import PeerLimits, PeerRejectedError, TcpPeerTransport
 
 
 class PeerTransport(Protocol):
-    """Sends messages of one member to the others."""
+    """Sends messages of one member to its peers."""
 
     def send(self, messages: Sequence[PeerMessage]) -> None:
         """Sends or drops the messages. Never raises or waits."""

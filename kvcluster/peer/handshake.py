@@ -1,4 +1,7 @@
-"""The dialer's side of the peer handshake (protocol.py), and a joining member's membership request."""
+"""The dialer's side of the peer handshake (protocol.py), and a joining member's membership request.
+
+Upstream: GetClusterFromRemotePeers in server/etcdserver/cluster_util.go (the membership request).
+"""
 
 from __future__ import annotations
 
@@ -19,21 +22,21 @@ class UnprovenError(ValueError):
     """The peer did not prove that it knows the secret. The message is its response, or describes what is missing."""
 
 
-async def ask_membership(
+async def fetch_membership(
     address: tuple[str, int], client_context: Any = None, secret: PeerSecret | None = None
 ) -> bytes:
-    """Asks the member at an address for the membership, as JSON. Raises OSError, ValueError, TimeoutError."""
+    """Fetches the membership, as JSON, from the member at an address. Raises OSError, ValueError or TimeoutError."""
     async with asyncio.timeout(HANDSHAKE_S):
         reader, writer = await asyncio.open_connection(*address, ssl=client_context)
         try:
-            response, text = await introduce(reader, writer, encode_join(), secret)
+            response, payload = await introduce(reader, writer, encode_join(), secret)
         except asyncio.IncompleteReadError as error:
             raise ValueError("the connection was closed before the response") from error
         finally:
             writer.close()
     if not response.is_welcome:
-        raise ValueError(SECRET_IS_MISSING if response.is_challenge else text.decode("utf-8", "replace"))
-    return text
+        raise ValueError(SECRET_IS_MISSING if response.is_challenge else payload.decode("utf-8", "replace"))
+    return payload
 
 
 async def introduce(
@@ -44,22 +47,22 @@ async def introduce(
     Raises UnprovenError (a ValueError) without a valid proof, ValueError, IncompleteReadError.
     """
     writer.write(hello)
-    response, _, text = await _read_response(reader)
+    response, _, payload = await _read_response(reader)
     if secret is None:
-        return response, text
+        return response, payload
     if not response.is_challenge:
         raise UnprovenError("it does not use the secret of --peer-secret-file; start all members with the same file")
-    challenge, nonce = text, os.urandom(NONCE_BYTES)
+    challenge, nonce = payload, os.urandom(NONCE_BYTES)
     writer.write(nonce + secret.prove(DIALER, hello, challenge, nonce))
-    response, head, text = await _read_response(reader)
+    response, header, payload = await _read_response(reader)
     proof = await reader.readexactly(PROOF_BYTES)
-    if not secret.is_proof(proof, ACCEPTOR, hello, challenge, nonce, head + text):
-        raise UnprovenError(text.decode("utf-8", "replace"))
-    return response, text
+    if not secret.is_proof(proof, ACCEPTOR, hello, challenge, nonce, header + payload):
+        raise UnprovenError(payload.decode("utf-8", "replace"))
+    return response, payload
 
 
 async def _read_response(reader: asyncio.StreamReader) -> tuple[HelloResponse, bytes, bytes]:
     """Returns (the response, its fixed header as received, its payload)."""
-    head = await reader.readexactly(RESPONSE_BYTES)
-    response = decode_response(head)
-    return response, head, await reader.readexactly(response.text_bytes)
+    header = await reader.readexactly(RESPONSE_BYTES)
+    response = decode_response(header)
+    return response, header, await reader.readexactly(response.payload_bytes)

@@ -12,10 +12,10 @@ Deliver = Callable[[PeerMessage], object]
 
 
 class MemoryNetwork:
-    """Delivers in order, in the next turn of the event loop, unless `links` says otherwise.
+    """An in-memory network. It delivers in order, in the next turn of the event loop, unless `links` injects a fault.
 
-    Messages to a missing member are lost, also if it joins again while they are on the way: it may have gone back to an earlier
-    state, and they would prove that it has lost data.
+    Messages to a missing member are lost, even if it rejoins while they are in flight: it may have reverted to an
+    earlier state, and they would prove that it has lost data.
     """
 
     def __init__(self) -> None:
@@ -44,11 +44,11 @@ class MemoryNetwork:
             if self.links.loses(*names):
                 return
             if delay_s := self.links.delay_s(*names):
-                asyncio.get_running_loop().call_later(delay_s, self._pass, message, deliver)
+                asyncio.get_running_loop().call_later(delay_s, self._deliver_if_joined, message, deliver)
                 return
-        self._pass(message, deliver)
+        self._deliver_if_joined(message, deliver)
 
-    def _pass(self, message: PeerMessage, deliver: Deliver | None) -> None:
+    def _deliver_if_joined(self, message: PeerMessage, deliver: Deliver | None) -> None:
         if deliver is not None and deliver is self._deliver.get(message.to):
             deliver(message)
 

@@ -2,7 +2,7 @@
 
     dialer   → HELLO      magic, cluster id, from, to, incarnation
                or MEET    like HELLO with another magic, from a member that the acceptor did not know
-               or JOIN    like HELLO with another magic, from a new member that asks for the membership
+               or JOIN    like HELLO with another magic, from a new member that requests the membership
     acceptor → CHALLENGE  its nonce                       ┐ only if the acceptor has a secret (secret.py)
     dialer   → PROOF      its nonce, HMAC(DIALER, …)      ┘
     acceptor → WELCOME    its own incarnation, and its protocol versions; for a JOIN the membership as JSON instead
@@ -20,16 +20,18 @@ each start of a member that keeps its log in memory. If a member returns with an
 Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides reject the
 connection.
 
-The dialer speaks the newest protocol version that both sides know, and sends nothing if there is none. A WELCOME without versions
+The dialer uses the newest protocol version that both sides support, and sends nothing if there is none. A WELCOME without versions
 means version 1. Rules for changes, which make rolling upgrades possible (docs/store.md):
 
 - The handshake never changes, except that a WELCOME may get more bytes at its end.
-- A new message that members can do without has a first byte of FIRST_OPTIONAL_KIND or more. Members skip those they do not know.
+- A new message that members can do without has a first byte of FIRST_OPTIONAL_KIND or more. Members skip unknown ones.
 - Every other change raises `newest` of VERSIONS, and the dialer uses it only if the acceptor has that version.
-- A release still speaks the newest version of the release before it.
+- A release still supports the newest version of the release before it.
 
     version 1   Raft and lease messages
     version 2   PING, optional messages
+
+Upstream: server/etcdserver/api/rafthttp, which uses HTTP instead.
 """
 
 from __future__ import annotations
@@ -61,7 +63,7 @@ Addresses = tuple[tuple[str, int], ...]
 
 
 class Versions(NamedTuple):
-    """The range of protocol versions that a member speaks."""
+    """The range of protocol versions that a member supports."""
 
     oldest: int
     newest: int
@@ -90,14 +92,14 @@ class HelloResponse(NamedTuple):
 
     Attributes:
         is_final: Whether a retry is useless.
-        text_bytes: The size of the payload that follows. In a CHALLENGE it is the nonce.
+        payload_bytes: The size of the payload that follows. In a CHALLENGE it is the nonce.
     """
 
     is_welcome: bool
     is_final: bool
     is_challenge: bool
     incarnation: int
-    text_bytes: int
+    payload_bytes: int
 
 
 def encode_join() -> bytes:
@@ -109,7 +111,7 @@ def encode_hello(hello: Hello) -> bytes:
 
 
 def decode_hello(data: bytes) -> Hello:
-    """Raises ValueError for bytes that are not a HELLO or MEET."""
+    """Decodes a HELLO or MEET. Raises ValueError for other bytes."""
     magic, *fields = _HELLO.unpack(data)
     if magic not in (MAGIC, MEET_MAGIC):
         raise ValueError("the other side is not a member of a kvcluster cluster")
@@ -117,13 +119,13 @@ def decode_hello(data: bytes) -> Hello:
 
 
 def encode_addresses(addresses: Addresses) -> bytes:
-    """The first message after a MEET, with its length."""
+    """Encodes the first message after a MEET, with its length."""
     data = json.dumps(addresses).encode()
     return LENGTH.pack(len(data)) + data
 
 
 def decode_addresses(data: bytes) -> Addresses:
-    """Raises ValueError for anything but the addresses of a member."""
+    """Decodes the addresses of a member. Raises ValueError if they are invalid."""
     try:
         addresses = tuple((str(host), int(port)) for host, port in json.loads(data))
     except (TypeError, RecursionError) as error:
@@ -133,18 +135,20 @@ def decode_addresses(data: bytes) -> Addresses:
     return addresses
 
 
-def encode_welcome(incarnation: int, text: bytes = b"") -> bytes:
-    return _RESPONSE.pack(MAGIC, _WELCOME, incarnation, len(text)) + text
+def encode_welcome(incarnation: int, payload: bytes = b"") -> bytes:
+    return _RESPONSE.pack(MAGIC, _WELCOME, incarnation, len(payload)) + payload
 
 
 def encode_versions(versions: Versions) -> bytes:
-    """The payload of the WELCOME for a HELLO or MEET."""
+    """Encodes the payload of the WELCOME for a HELLO or MEET."""
     return _VERSIONS.pack(*versions)
 
 
-def negotiate_version(own: Versions, welcome_text: bytes) -> int:
-    """The protocol version of a connection. Raises IncompatibleVersionError."""
-    other = Versions(*_VERSIONS.unpack_from(welcome_text)) if len(welcome_text) >= _VERSIONS.size else Versions(1, 1)
+def negotiate_version(own: Versions, welcome_payload: bytes) -> int:
+    """Returns the protocol version of a connection. Raises IncompatibleVersionError."""
+    other = (
+        Versions(*_VERSIONS.unpack_from(welcome_payload)) if len(welcome_payload) >= _VERSIONS.size else Versions(1, 1)
+    )
     version = min(own.newest, other.newest)
     if version < max(own.oldest, other.oldest):
         raise IncompatibleVersionError(
@@ -154,9 +158,9 @@ def negotiate_version(own: Versions, welcome_text: bytes) -> int:
     return version
 
 
-def encode_rejection(incarnation: int, text: str, *, is_final: bool = True) -> bytes:
-    said = text.encode()[:65_535]
-    return _RESPONSE.pack(MAGIC, _REJECTION if is_final else _NOT_NOW, incarnation, len(said)) + said
+def encode_rejection(incarnation: int, reason: str, *, is_final: bool = True) -> bytes:
+    payload = reason.encode()[:65_535]
+    return _RESPONSE.pack(MAGIC, _REJECTION if is_final else _NOT_NOW, incarnation, len(payload)) + payload
 
 
 def encode_challenge(nonce: bytes) -> bytes:
@@ -164,26 +168,26 @@ def encode_challenge(nonce: bytes) -> bytes:
 
 
 def decode_response(data: bytes) -> HelloResponse:
-    """Raises ValueError for bytes that are not a response of a member."""
-    magic, kind, incarnation, text_bytes = _RESPONSE.unpack(data)
+    """Decodes the fixed header of a response to a HELLO. Raises ValueError for other bytes."""
+    magic, kind, incarnation, payload_bytes = _RESPONSE.unpack(data)
     if magic != MAGIC or kind not in (_REJECTION, _WELCOME, _NOT_NOW, _CHALLENGE):
         raise ValueError("the other side is not a member of a kvcluster cluster")
-    return HelloResponse(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, text_bytes)
+    return HelloResponse(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, payload_bytes)
 
 
 class KnownIncarnations:
-    """Remembers the first incarnation seen of each member."""
+    """The first incarnation seen of each member."""
 
     def __init__(self) -> None:
-        self._met: dict[int, int] = {}
+        self._first_seen: dict[int, int] = {}
 
     def matches(self, member_id: int, incarnation: int) -> bool:
-        """Whether this is the incarnation that was seen first. Remembers it if it is the first."""
-        return self._met.setdefault(member_id, incarnation) == incarnation
+        """Returns whether this is the member's first seen incarnation, and records it if there is none yet."""
+        return self._first_seen.setdefault(member_id, incarnation) == incarnation
 
 
-def lost_memory_text(member_id: int) -> str:
-    """Why a member with another incarnation is rejected."""
+def lost_memory_message(member_id: int) -> str:
+    """Returns the message that rejects a member with another incarnation."""
     return (
         f"member {member_id:x} has restarted without its data: a memory-only member that restarts has forgotten its "
         "vote and its log, so it may not rejoin the cluster under its old identity"

@@ -8,6 +8,8 @@ DIR/links.wanted.json has the settings (links.py). After changing it, send SIGHU
 the settings apply. It learns from the handshake (protocol.py) which member connects, so members must use a secret and no TLS.
 
 A cut link loses all messages, but stays connected, as when a cable is pulled; new connections are closed.
+
+Upstream: pkg/proxy.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ class Proxy:
         self._servers: dict[str, asyncio.Server] = {}
 
     async def apply(self) -> None:
-        """Applies the wanted settings. Raises OSError if a port is taken."""
+        """Applies the settings in links.wanted.json. Raises OSError if a port is in use."""
         links = Links.from_json(self._wanted.read_text())
         for name in self._servers.keys() - links.routes.keys():
             self._servers.pop(name).close()
@@ -61,22 +63,22 @@ class Proxy:
                 sender, self._names[decode_hello(hello).to] = decode_hello(hello).sender, target
             if self._links.is_cut(self._names.get(sender, ""), target):
                 return
-            there_reader, there_writer = await asyncio.open_connection(
+            target_reader, target_writer = await asyncio.open_connection(
                 *parse_url("routes", self._links.routes[target][1])
             )
-            writers.append(there_writer)
-            there_writer.write(hello)
-            there = asyncio.ensure_future(self._pass_messages(sender, target, reader, there_writer))
-            back = asyncio.ensure_future(_copy(there_reader, writer))
-            await asyncio.wait({there, back}, return_when=asyncio.FIRST_COMPLETED)
-            await cancel_tasks((there, back))
+            writers.append(target_writer)
+            target_writer.write(hello)
+            forward = asyncio.ensure_future(self._forward_messages(sender, target, reader, target_writer))
+            backward = asyncio.ensure_future(_copy(target_reader, writer))
+            await asyncio.wait({forward, backward}, return_when=asyncio.FIRST_COMPLETED)
+            await cancel_tasks((forward, backward))
         except (OSError, ValueError, KeyError, asyncio.IncompleteReadError):
             pass  # a member that is not running, or a client that is not a member
         finally:
             for each in writers:
                 each.close()
 
-    async def _pass_messages(
+    async def _forward_messages(
         self, sender: int, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         loop = asyncio.get_running_loop()
@@ -84,8 +86,8 @@ class Proxy:
         delayed: deque[bytes] = deque()
         writer.write(await reader.readexactly(NONCE_BYTES + PROOF_BYTES))
         while True:
-            head = await reader.readexactly(LENGTH.size)
-            message = head + await reader.readexactly(LENGTH.unpack(head)[0])
+            header = await reader.readexactly(LENGTH.size)
+            message = header + await reader.readexactly(LENGTH.unpack(header)[0])
             links, name = self._links, self._names.get(sender, "")
             if links.loses(name, target):
                 continue

@@ -28,7 +28,7 @@ class PeerSecret:
         self._key = key
 
     def prove(self, side: bytes, hello: bytes, challenge: bytes, nonce: bytes, response: bytes = b"") -> bytes:
-        """The proof of one side (DIALER or ACCEPTOR) for this connection. All arguments except `response` have fixed lengths."""
+        """Returns the proof of one side (DIALER or ACCEPTOR). All arguments except `response` have fixed lengths."""
         import hmac  # imported only by members with a secret
 
         return hmac.digest(self._key, b"".join((side, hello, challenge, nonce, response)), "sha256")

@@ -1,20 +1,23 @@
-"""Peer transport over TCP, with bounded buffers. It may drop messages, and never blocks. Upstream: rafthttp.
+"""Peer transport over TCP, with bounded buffers. It may drop messages, and never blocks.
 
-Each member has one outgoing link to every other member. The link reconnects by itself, writes once per turn, and drops messages
-while it is down or has more than `max_buffer_bytes` unsent (Raft resends what matters). It never sends a message twice, because
-raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
+Each member has one outgoing link to every other member. The link reconnects by itself, writes once per turn, and drops
+messages while it is down or has more than `max_buffer_bytes` unsent (Raft resends what matters). It never sends a
+message twice, because Raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
 
-    link      trying ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──backoff, or that member connects──▶ trying
+    link      dialing ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──backoff, or the peer connects──▶ dialing
                 ├──no connection──▶ down; the backoff doubles up to `max_retry_s`
-                ├──REJECTION──▶ end: `failed` is called with PeerRejectedError. If the cluster has a secret and the rejection has
-                │             no proof, see `doubt`
-                └──not known there──▶ down; the next attempt sends a MEET. That member was away when this one was added, and may
-                                      learn of it only from this one, if it leads (etcd: rafthttp's remotes)
-              Messages sent while it is trying are kept, up to `max_held_bytes`, until it is up or down: members that start
-              together would otherwise lose their first messages, and Raft resends them only after half a second or more.
+                ├──REJECTION──▶ stopped: `failed` is called with PeerRejectedError. If the cluster has a secret and
+                │               the rejection has no proof, see `on_unverified`
+                └──unknown to the peer──▶ down; the next attempt sends a MEET. The peer was down when this member
+                                          was added, and may learn of it only from this member, if it leads
+                                          (etcd: rafthttp's remotes)
+              Messages sent while dialing are buffered, up to `max_held_bytes`: members that start together would
+              otherwise lose their first messages, and Raft resends them only after half a second or more.
     incoming  new ──HELLO──▶ challenged ──PROOF──▶ accepted ──invalid message──▶ closed
                 │                  └──(at once without a secret)──▲
                 └──anything else, or not finished within `handshake_s`──▶ closed
+
+Upstream: server/etcdserver/api/rafthttp.
 """
 
 from __future__ import annotations
@@ -53,7 +56,7 @@ from kvcluster.peer.protocol import (
     encode_rejection,
     encode_versions,
     encode_welcome,
-    lost_memory_text,
+    lost_memory_message,
     negotiate_version,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
@@ -66,10 +69,9 @@ log = logging.getLogger(__name__)
 PING_S = 5.0
 """Time between measurements of the round trip to another member."""
 MAX_LINKS = 64
-"""Members beyond this number are met only when the log or a snapshot contains them."""
+"""Limit of links. Further members get one only when the log or a snapshot contains them, not by a MEET."""
 MAX_UNAUTHENTICATED = 64
-"""Limit of incoming connections that are not authenticated yet. The oldest ones are closed, so that nobody can lock members
-out."""
+"""Limit of unauthenticated incoming connections. The oldest are closed, so that they cannot lock members out."""
 
 Deliver = Callable[[PeerMessage], object]
 
@@ -79,15 +81,15 @@ class PeerLimits(NamedTuple):
 
     # Messages are dropped while more than this waits for a member that reads too slowly.
     max_buffer_bytes: int = 64 * 1024 * 1024
-    # Size of the messages that are kept while a connection is being made.
+    # Size of the messages that are buffered while a link is dialing.
     max_held_bytes: int = 1024 * 1024
-    # A larger message is dropped, and ends the connection if another member sends it.
+    # A larger message is dropped, and closes the connection if another member sends it.
     max_message_bytes: int = MAX_MESSAGE_BYTES
     # The backoff after a failed connection attempt; it doubles up to `max_retry_s`.
     retry_s: float = 0.02
     max_retry_s: float = 1.0
     handshake_s: float = HANDSHAKE_S
-    # The protocol versions that this member speaks.
+    # The protocol versions that this member supports.
     versions: Versions = VERSIONS
 
 
@@ -96,7 +98,7 @@ class PeerRejectedError(KvClusterError):
 
 
 class TcpPeerTransport:
-    """The connections of one member to the others."""
+    """The connections of one member to its peers."""
 
     def __init__(
         self,
@@ -134,14 +136,16 @@ class TcpPeerTransport:
         self.client_context = client_context
         self.secret = secret
         self.limits = limits
-        self._doubted: dict[int, None] = {}
+        self._unverified: dict[int, None] = {}
         self._has_proof = False
         self._removed: dict[int, None] = {}
         self._is_started = False
         self.addresses = peers.get(member_id, ())
         """The addresses of this member."""
         self.sent_bytes: Counter[int] = Counter()
-        """By member, like the next ones. During the handshake the sender counts as member 0, as in etcd."""
+        """Bytes by peer; the next counters are by peer too. During the handshake the sender counts as member 0, as in
+        etcd.
+        """
         self.received_bytes: Counter[int] = Counter()
         self.dropped_sends: Counter[int] = Counter()
         self.lost_links: Counter[int] = Counter()
@@ -151,7 +155,7 @@ class TcpPeerTransport:
         self._incoming: dict[_Incoming, None] = {}
 
     async def serve(self, listening: socket.socket, context: Any = None) -> None:
-        """Accepts connections on a listening socket. context: an ssl.SSLContext, for TLS."""
+        """Accepts connections on a listening socket, with TLS if `context` is an ssl.SSLContext."""
         loop = asyncio.get_running_loop()
         self._servers.append(
             await loop.create_server(lambda: _Incoming(self), sock=listening, ssl=context, backlog=BACKLOG)
@@ -164,7 +168,7 @@ class TcpPeerTransport:
             link.start()
 
     def set_peers(self, peers: Mapping[int, Addresses], removed: Iterable[int]) -> None:
-        """Updates the links after a change of members. Removed members are told so when they connect. Others that are not among
+        """Updates the links after a change of members. Removed members are rejected when they connect. Other members not in
         `peers` keep their links: this member may still be reading the part of the log before they were added.
 
         A new address is used for the next connection. The present one is kept: the member listens at the new address only
@@ -188,19 +192,19 @@ class TcpPeerTransport:
             link.start()
 
     def meet(self, id: int, addresses: Addresses) -> None:
-        """A member that this one did not know has sent its addresses: connects to it. Raises ValueError."""
+        """Connects to an unknown member that has sent its addresses in a MEET. Raises ValueError above MAX_LINKS."""
         if id not in self._links:
             if len(self._links) >= MAX_LINKS:
                 raise ValueError(f"member {id:x} is not in this cluster, which has {len(self._links)} others")
             self._add_link(id, addresses)
 
     def is_up(self, member_id: int) -> bool:
-        """Whether the link to that member is up."""
+        """Returns whether the link to that member is up."""
         link = self._links.get(member_id)
         return link is not None and link.is_up.is_set()
 
     def up_s(self, member_id: int) -> float:
-        """For how many seconds the link to that member has been up; 0 if it is not."""
+        """Returns for how many seconds the link to that member has been up, or 0 if it is down."""
         return asyncio.get_running_loop().time() - self._links[member_id].up_since if self.is_up(member_id) else 0.0
 
     def is_removed(self, member_id: int) -> bool:
@@ -208,15 +212,15 @@ class TcpPeerTransport:
 
     def send(self, messages: Sequence[PeerMessage]) -> None:
         """Encodes and writes the messages, with one write per member. Drops what cannot be sent now."""
-        parts: dict[int, list[bytes]] = {}
+        by_peer: dict[int, list[bytes]] = {}
         for message in messages:
             data = encode_peer_message(message)
             if len(data) > self.limits.max_message_bytes:
                 log.error("dropped a message to member %x: %d bytes are too large", message.to, len(data))
                 self.dropped_sends[message.to] += 1
                 continue
-            parts.setdefault(message.to, []).extend((LENGTH.pack(len(data)), data))
-        for id, pieces in parts.items():
+            by_peer.setdefault(message.to, []).extend((LENGTH.pack(len(data)), data))
+        for id, pieces in by_peer.items():
             link = self._links.get(id)
             if link is None or not link.write(b"".join(pieces)):
                 self.dropped_sends[id] += 1
@@ -228,35 +232,35 @@ class TcpPeerTransport:
         await self._links[member_id].is_up.wait()
 
     async def met(self, member_id: int) -> None:
-        """Returns once the links in both directions are up. Otherwise like `connected`."""
+        """Waits like `connected`, until the links in both directions are up."""
         await self._links[member_id].is_up.wait()
-        await self._links[member_id].is_heard.wait()
+        await self._links[member_id].has_peer_connected.wait()
 
-    def heard(self, member_id: int) -> None:
-        """That member has connected to this one, so it can probably be reached."""
+    def on_peer_connected(self, member_id: int) -> None:
+        """Records that a member has connected to this one, so it is probably reachable."""
         link = self._links.get(member_id)
         if link is not None:
-            link.heard()
+            link.on_peer_connected()
 
-    def trust(self, member_id: int) -> None:
+    def on_verified(self, member_id: int) -> None:
         """Records that the member has accepted this one."""
         self._has_proof = True
-        self._doubted.pop(member_id, None)
+        self._unverified.pop(member_id, None)
 
-    def doubt(self, member_id: int, error: UnprovenError | IncompatibleVersionError) -> None:
-        """The other side did not prove that it is that member, or speaks another protocol version. This is logged once.
+    def on_unverified(self, member_id: int, error: UnprovenError | IncompatibleVersionError) -> None:
+        """Handles a peer that failed to authenticate, or has an incompatible protocol version. This is logged once.
 
-        Another process may be using the port of a stopped member, so a member that was accepted before keeps running. A starting
-        member that cannot reach a quorum because of it has the wrong secret or version, and stops.
+        Another process may be using the port of a stopped member, so a member that was accepted before keeps running. A
+        starting member that cannot reach a quorum because of it has the wrong secret or version, and stops.
         """
-        if member_id not in self._doubted:
+        if member_id not in self._unverified:
             log.warning("peer %x: %s", member_id, error)
-            self._doubted[member_id] = None
-        if not self._has_proof and 2 * len(self._doubted) >= len(self._links) + 1:
+            self._unverified[member_id] = None
+        if not self._has_proof and 2 * len(self._unverified) >= len(self._links) + 1:
             self.failed(PeerRejectedError(f"member {member_id:x}: {error}"))
 
-    def knows(self, member_id: int) -> bool:
-        """Whether the cluster has another member with this id."""
+    def has_peer(self, member_id: int) -> bool:
+        """Returns whether the cluster has another member with this id."""
         return member_id in self._links
 
     async def stop(self) -> None:
@@ -278,29 +282,29 @@ class _Link:
         self._attempt = 0
         self._writer: asyncio.StreamWriter | None = None
         self._task: asyncio.Task[None] | None = None
-        self._is_trying = False
+        self._is_dialing = False
         self._held: list[bytes] = []
         self._held_bytes = 0
-        self._called = asyncio.Event()
-        """Set when the member has connected to this one since the last attempt to connect began."""
+        self._redial = asyncio.Event()
+        """Event that is set if the peer has connected to this member since the last dial began."""
         self._is_unknown = False
-        """Whether that member has just said that it does not know this one."""
+        """Whether the peer has just rejected this member as unknown."""
         self.up_since = 0.0
-        """When the link came up last, in the time of the event loop."""
+        """The event loop time at which the link last came up."""
         self.is_up = asyncio.Event()
-        self.is_heard = asyncio.Event()
-        """Set once the member has connected to this one."""
+        self.has_peer_connected = asyncio.Event()
+        """Event that is set once the peer has connected to this member."""
 
     def start(self) -> None:
-        self._is_trying = True
+        self._is_dialing = True
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer link to {self._peer:x}")
 
     def write(self, data: bytes) -> bool:
-        """Returns False if the data was dropped."""
+        """Writes or buffers the data. Returns False if it was dropped."""
         writer = self._writer
         if writer is None:
             return self._hold(data)
-        if writer.transport.is_closing():  # lost, but `_run` does not know yet; uvloop raises for a write now
+        if writer.transport.is_closing():  # lost, but `_run` has not noticed yet; uvloop would raise on a write
             return False
         if writer.transport.get_write_buffer_size() > self._owner.limits.max_buffer_bytes:
             return False
@@ -309,27 +313,27 @@ class _Link:
         return True
 
     def _hold(self, data: bytes) -> bool:
-        if not self._is_trying or self._held_bytes + len(data) > self._owner.limits.max_held_bytes:
+        if not self._is_dialing or self._held_bytes + len(data) > self._owner.limits.max_held_bytes:
             return False
         self._held.append(data)
         self._held_bytes += len(data)
         return True
 
     def _release(self) -> bytes:
-        """Removes and returns the kept messages."""
+        """Removes and returns the buffered messages."""
         held, self._held, self._held_bytes = b"".join(self._held), [], 0
         return held
 
-    def heard(self) -> None:
-        self.is_heard.set()
-        self._called.set()
+    def on_peer_connected(self) -> None:
+        self.has_peer_connected.set()
+        self._redial.set()
 
     async def _run(self) -> None:
         limits = self._owner.limits
         failures = 0
         while True:
-            self._is_trying = True
-            self._called.clear()
+            self._is_dialing = True
+            self._redial.clear()
             try:
                 async with asyncio.timeout(limits.handshake_s):
                     reader, writer = await asyncio.open_connection(
@@ -352,11 +356,11 @@ class _Link:
                 self._owner.failed(rejection)
                 return
             except (UnprovenError, IncompatibleVersionError) as error:
-                self._owner.doubt(self._peer, error)
+                self._owner.on_unverified(self._peer, error)
             except (OSError, TimeoutError, asyncio.IncompleteReadError, ValueError) as error:
                 log.debug("peer %x: %s", self._peer, error)
             finally:
-                self._is_trying = False
+                self._is_dialing = False
                 if self._release():
                     self._owner.dropped_sends[self._peer] += 1
                 self._owner.lost_links[self._peer] += self.is_up.is_set()
@@ -368,13 +372,13 @@ class _Link:
             try:
                 failures += 1
                 async with asyncio.timeout(backoff_s(failures, limits.retry_s, limits.max_retry_s)):
-                    await self._called.wait()
+                    await self._redial.wait()
                 failures = 0
             except TimeoutError:
                 pass
 
     async def _measure(self, reader: asyncio.StreamReader) -> None:
-        """Measures the round trip from time to time, until the connection ends."""
+        """Measures the round-trip time periodically, until the connection closes."""
         now_s = asyncio.get_running_loop().time
         times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_LIMITS_S))
         while True:
@@ -391,26 +395,26 @@ class _Link:
                 pass
 
     def _next_address(self) -> tuple[str, int]:
-        """The member's addresses in turn."""
+        """Returns the member's next address, round-robin."""
         self._attempt += 1
         return self.addresses[self._attempt % len(self.addresses)]
 
     async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
-        """Does the handshake. Returns the protocol version of the connection."""
+        """Performs the handshake. Returns the protocol version of the connection."""
         owner = self._owner
         is_meeting, self._is_unknown = self._is_unknown, False
         hello = encode_hello(Hello(owner.cluster_id, owner.member_id, self._peer, owner.incarnation, is_meeting))
         response, payload = await introduce(reader, writer, hello, owner.secret)
-        text = payload.decode("utf-8", "replace")
+        reason = payload.decode("utf-8", "replace")
         if response.is_challenge or response.is_final:
-            raise PeerRejectedError(SECRET_IS_MISSING if response.is_challenge else text)
+            raise PeerRejectedError(SECRET_IS_MISSING if response.is_challenge else reason)
         if not response.is_welcome:
             self._is_unknown = not is_meeting
-            raise ValueError(text)
+            raise ValueError(reason)
         if not owner.incarnations.matches(self._peer, response.incarnation):
-            raise ValueError(lost_memory_text(self._peer))
+            raise ValueError(lost_memory_message(self._peer))
         version = negotiate_version(owner.limits.versions, payload)
-        owner.trust(self._peer)
+        owner.on_verified(self._peer)
         if is_meeting:
             writer.write(encode_addresses(owner.addresses))
         return version
@@ -507,10 +511,10 @@ class _Incoming(asyncio.Protocol):
         return taken
 
     def _respond(self) -> bool:
-        """The other side is authenticated, if there is a secret. Returns whether it is accepted."""
+        """Responds to the HELLO, after authentication if there is a secret. Returns whether the peer is accepted."""
         owner = self._owner
         if self._hello == encode_join():
-            self._write(self._proved(encode_welcome(owner.incarnation, owner.describe())))
+            self._write(self._with_proof(encode_welcome(owner.incarnation, owner.describe())))
             self.close()
             return False
         hello = decode_hello(self._hello)
@@ -520,35 +524,35 @@ class _Incoming(asyncio.Protocol):
             self._reject(f"this is member {owner.member_id:x}, not {hello.to:x}")
         elif owner.is_removed(hello.sender):
             self._reject(MemberRemovedError.text, is_proved=True)
-        elif hello.sender == owner.member_id or not (hello.is_meeting or owner.knows(hello.sender)):
+        elif hello.sender == owner.member_id or not (hello.is_meeting or owner.has_peer(hello.sender)):
             # Perhaps not known yet: it may have been added a moment ago. It will send a MEET.
             self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, is_proved=True)
         elif not owner.incarnations.matches(hello.sender, hello.incarnation):
-            self._reject(lost_memory_text(hello.sender), is_proved=True)
+            self._reject(lost_memory_message(hello.sender), is_proved=True)
         else:
             self._stop_timer()
-            self._write(self._proved(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))
+            self._write(self._with_proof(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))
             self._is_welcome = True
             self._is_meeting = hello.is_meeting
             self.sender = hello.sender
-            owner.heard(hello.sender)
+            owner.on_peer_connected(hello.sender)
         return self._is_welcome
 
-    def _reject(self, text: str, *, is_final: bool = True, is_proved: bool = False) -> None:
+    def _reject(self, reason: str, *, is_final: bool = True, is_proved: bool = False) -> None:
         """Rejects the connection.
 
         With `is_proved` it sends a proof. That is safe only if this is the member that was dialed; otherwise the proof
         could be misused.
         """
-        log.warning("rejected a peer: %s", text)
-        response = encode_rejection(self._owner.incarnation, text, is_final=is_final)
+        log.warning("rejected a peer: %s", reason)
+        response = encode_rejection(self._owner.incarnation, reason, is_final=is_final)
         self._write(
-            self._proved(response) if is_proved or self._owner.secret is None else response + bytes(PROOF_BYTES)
+            self._with_proof(response) if is_proved or self._owner.secret is None else response + bytes(PROOF_BYTES)
         )
         self.close()
 
-    def _proved(self, response: bytes) -> bytes:
-        """The response, followed by this member's proof if there is a secret."""
+    def _with_proof(self, response: bytes) -> bytes:
+        """Returns the response, followed by this member's proof if there is a secret."""
         secret = self._owner.secret
         if secret is None:
             return response
@@ -559,26 +563,26 @@ class _Incoming(asyncio.Protocol):
         self._transport.write(data)
 
     def _send_pong(self) -> None:
-        """Does nothing if the other side does not read the PONGs."""
+        """Sends a PONG, unless the peer has stopped reading them."""
         assert self._transport is not None
         if not self._transport.get_write_buffer_size():
             self._transport.write(PONG)
 
     def _parse_messages(self) -> None:
         buffer = self._buffer
-        at = 0
-        while len(buffer) - at >= LENGTH.size:
-            (length,) = LENGTH.unpack_from(buffer, at)
+        offset = 0
+        while len(buffer) - offset >= LENGTH.size:
+            (length,) = LENGTH.unpack_from(buffer, offset)
             if length > self._owner.limits.max_message_bytes:
                 raise ValueError(f"a message of {length} bytes")
-            end = at + LENGTH.size + length
+            end = offset + LENGTH.size + length
             if not length:
                 self._send_pong()
-                at = end
+                offset = end
                 continue
             if end > len(buffer):
                 break
-            data = bytes(buffer[at + LENGTH.size : end])
+            data = bytes(buffer[offset + LENGTH.size : end])
             if self._is_meeting:
                 self._is_meeting = False
                 self._owner.meet(self.sender, decode_addresses(data))
@@ -587,5 +591,5 @@ class _Incoming(asyncio.Protocol):
                 if message.sender != self.sender or message.to != self._owner.member_id:
                     raise ValueError(f"member {self.sender:x} sent a message of {message.sender:x} to {message.to:x}")
                 self._owner.deliver(message)
-            at = end
-        del buffer[:at]
+            offset = end
+        del buffer[:offset]

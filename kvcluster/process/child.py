@@ -1,8 +1,7 @@
 """Starts child processes that exit with their parent, even if it is killed with SIGKILL.
 
     parent   runs Popen(child_command("kvcluster", "serve", …), stdin=PIPE) and keeps the pipe open
-        child    runs the module and reads the pipe in a thread ──end of file: the parent is gone──▶ SIGTERM ──GRACE_S──▶ exit
-        code 1
+        child    runs the module and reads the pipe in a thread ──end of file: the parent is gone──▶ SIGTERM ──GRACE_S──▶ exit 1
 
 Every system closes a pipe when the process that holds it exits. If the parent forks without closing its files (multiprocessing's
 "fork"), the forked processes hold the pipe too, and the child exits after the last of them.

@@ -11,22 +11,22 @@ from contextlib import contextmanager
 
 @contextmanager
 def fast_exit() -> Iterator[None]:
-    """Use it around a command's `main`. When the process exits, the system frees its memory as a whole.
+    """Skips Python's object teardown at exit, so that the system frees the memory as a whole. Wrap `main` in it.
 
-    Python itself would free every object one by one, which takes 4 s after 147,000 events. Functions registered with atexit still
-    run.
+    Python itself would free every object one by one, which takes 4 s after 147,000 events. Functions registered with
+    atexit still run.
     """
     code = 1
 
-    def leave() -> None:
+    def exit_now() -> None:
         sys.stdout.flush()
         sys.stderr.flush()
         os._exit(code)
 
-    atexit.register(leave)  # functions registered first run last
+    atexit.register(exit_now)  # functions registered first run last
     try:
         yield
         code = 0
-    except SystemExit as end:
-        code = end.code if isinstance(end.code, int) else int(end.code is not None)
+    except SystemExit as error:
+        code = error.code if isinstance(error.code, int) else int(error.code is not None)
         raise

@@ -1,4 +1,7 @@
-"""Exclusive file locks, which the operating system releases when their process exits or is killed."""
+"""Exclusive file locks, which the operating system releases when their process exits or is killed.
+
+Upstream: client/pkg/fileutil (LockFile, TryLockFile) in etcd.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ def acquire_lock_file(path: Path) -> Callable[[], None]:
 
 
 def _lock_with_sqlite(path: Path) -> Callable[[], None]:
-    """An exclusive transaction holds the system's native lock. Unlike msvcrt, SQLite can be tested on every system."""
+    """Locks the file with an exclusive transaction. Unlike msvcrt, SQLite can be tested on every system."""
     import sqlite3  # lazy: systems with flock start faster without it
 
     database = sqlite3.connect(path, timeout=0, isolation_level=None, check_same_thread=False)

@@ -31,7 +31,7 @@ def _find_trim() -> Callable[[int], int]:
 
 
 def return_free_memory() -> None:
-    """Does nothing where the system's allocator is not that of glibc."""
+    """Calls malloc_trim. Does nothing if the system's allocator is not glibc's."""
     _find_trim()(0)
 
 

@@ -10,7 +10,7 @@ reference cycle: reference counting frees them. Visiting them costs 50 ns each, 
 
 The price: a cycle that becomes garbage after it was frozen is not freed before the server stops. Only objects that exist while a
 store grows by some ten thousand records are frozen; a small server freezes nothing except what existed at its start. Connections,
-calls and watchers, which come and go, break their own cycles when they end (ServerConnection.dismantle); a test checks this.
+calls and watchers, which are short-lived, break their own cycles when they close (ServerConnection.dismantle); a test checks this.
 
 The collector belongs to the process, and freezing affects all of its objects. So only our own commands use this module, and
 embedded clusters with `tune_gc=True`. The last one that stops restores the thresholds and unfreezes everything.
@@ -45,7 +45,7 @@ LONG_S = 0.002
 
 
 _running: list[GcTuner] = []
-_before = gc.get_threshold()
+_saved_thresholds = gc.get_threshold()
 
 
 class GcTuner:
@@ -65,16 +65,16 @@ class GcTuner:
         max_young: int = YOUNG,
     ) -> None:
         self.freezes = 0
-        self._most_young = max_young
+        self._max_young = max_young
         self._clock = clock
         self._freeze = freeze
         self._began_s = 0.0
 
     def start(self) -> None:
         """Freezes all current objects, which stay for the life of the server."""
-        global _before
+        global _saved_thresholds
         if not _running:
-            _before = gc.get_threshold()
+            _saved_thresholds = gc.get_threshold()
         _running.append(self)
         gc.set_threshold(YOUNG, MIDDLE, OLD)
         gc.freeze()
@@ -87,7 +87,7 @@ class GcTuner:
         _running.remove(self)
         gc.callbacks.remove(self.on_collection)
         if not _running:
-            gc.set_threshold(*_before)
+            gc.set_threshold(*_saved_thresholds)
             gc.unfreeze()
 
     def collect_frozen(self) -> None:
@@ -97,7 +97,7 @@ class GcTuner:
         gc.freeze()
 
     def on_collection(self, phase: str, info: Mapping[str, Any]) -> None:
-        """Called by gc before and after each collection. Freezes the young objects that have become old."""
+        """Freezes the survivors of a long collection. The `gc` module calls it before and after each collection."""
         if phase == "start":
             self._began_s = self._clock()
             return
@@ -105,6 +105,6 @@ class GcTuner:
         if info["generation"] > 0 and self._clock() - self._began_s > LONG_S:
             self.freezes += 1
             self._freeze()
-            young = min(2 * young, self._most_young)
-        if self._most_young > YOUNG:
+            young = min(2 * young, self._max_young)
+        if self._max_young > YOUNG:
             gc.set_threshold(YOUNG if info["collected"] > LITTLE_GARBAGE else young)

@@ -32,10 +32,10 @@ _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platf
 
 
 def listen_tcp(host: str, port: int) -> socket.socket:
-    """Returns a non-blocking socket that listens on the address. Raises OSError, and OverflowError for an impossible port."""
+    """Returns a non-blocking socket that listens on the address. Raises OSError, and OverflowError for an invalid port."""
     listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
     try:
-        if sys.platform != "win32":  # where the option would let two servers listen on one port
+        if sys.platform != "win32":  # on Windows the option would let two servers listen on one port
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if _UNSENT_LIMIT is not None:
             listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)  # connections inherit it
@@ -61,7 +61,7 @@ async def serve_tcp(
         build: Creates the protocol of a connection.
         listening: A socket from `listen_tcp`.
         tls: The server's `ssl.SSLContext`, or None for connections without TLS.
-        handshake_s: Time limit of the TLS handshake, or None for that of asyncio.
+        handshake_s: The TLS handshake timeout, or None for asyncio's default.
     """
     loop = asyncio.get_running_loop()
     if tls is None:
@@ -72,7 +72,7 @@ async def serve_tcp(
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a host name or an IP address is that of the loopback interface."""
+    """Returns whether a host name or an IP address is that of the loopback interface."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -97,8 +97,8 @@ def allow_many_files() -> None:
     with suppress(ImportError, ValueError, OSError):  # Windows has no such limit
         import resource
 
-        _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+        _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
 
 class PeerCredFilter(asyncio.Protocol):

@@ -1,7 +1,7 @@
 """Unix sockets that accept only processes of this user, with a portable fallback.
 
-On systems without Unix sockets, the path is a private file with a port of 127.0.0.1 and a
-random token, which a client has to send first.
+On systems without Unix sockets, the path is a private file with a port of 127.0.0.1 and a random token, which a client
+has to send first.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def probe_local(path: str) -> None:
 
 
 def _resolve(path: str) -> tuple[int, str | tuple[str, int], bytes]:
-    """Returns the address family, the address and the token, which is empty for a unix socket."""
+    """Returns the address family, the address and the token, which is empty for a Unix socket."""
     if HAS_UNIX_SOCKETS:
         return socket.AF_UNIX, path, b""
     content = read_file(path)

@@ -91,7 +91,7 @@ class LoopThread:
 
         def begin() -> None:
             task = loop.create_task(call())
-            task.add_done_callback(functools.partial(_pass_on, outcome))
+            task.add_done_callback(functools.partial(_copy_outcome, outcome))
             outcome.add_done_callback(lambda _: None if task.done() else loop.call_soon_threadsafe(task.cancel))
 
         # asyncio.run_coroutine_threadsafe takes a coroutine, which an interrupt (Ctrl-C) before the call would leave behind.
@@ -106,9 +106,9 @@ class LoopThread:
         return self.run_within(None, function, *arguments, **options)
 
     def run_within(self, limit_s: float | None, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        """Like `run`; after limit_s seconds the call is cancelled and TimeoutError raised."""
+        """Calls a function like `run`, but cancels it and raises TimeoutError after `limit_s` seconds."""
         if threading.current_thread() is self._thread:
-            raise RuntimeError(f"{self.name}: a blocking call in its own event loop would wait for ever")
+            raise RuntimeError(f"{self.name}: a blocking call in its own event loop would wait forever")
         future = self.submit(function, *arguments, **options)
         try:
             return future.result(limit_s)
@@ -124,13 +124,13 @@ class LoopThread:
         """Cancels what still runs in the loop and stops the thread. Safe to call twice and after a fork."""
         if not self.is_running or self.loop is None or self._thread is None:
             return
-        self.submit(_cancel_others).result()
+        self.submit(_cancel_other_tasks).result()
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join()
         self.loop.close()
 
 
-def _pass_on(outcome: Future[Any], task: asyncio.Task[Any]) -> None:
+def _copy_outcome(outcome: Future[Any], task: asyncio.Task[Any]) -> None:
     """Passes the result or the exception of a task to the future that other threads wait for."""
     if task.cancelled():
         outcome.cancel()
@@ -143,10 +143,10 @@ def _pass_on(outcome: Future[Any], task: asyncio.Task[Any]) -> None:
         outcome.set_exception(error)
 
 
-async def _cancel_others() -> None:
+async def _cancel_other_tasks() -> None:
     loop = asyncio.get_running_loop()
-    others = [task for task in asyncio.all_tasks(loop) if task is not asyncio.current_task()]
-    await cancel_tasks(others)
+    tasks = [task for task in asyncio.all_tasks(loop) if task is not asyncio.current_task()]
+    await cancel_tasks(tasks)
     await loop.shutdown_asyncgens()
     await loop.shutdown_default_executor()
 
@@ -190,7 +190,7 @@ class SyncFacade(LoopCaller, Generic[Inner]):
         Raises:
             RuntimeError: It was started before.
         """
-        self._claim()
+        self._check_not_started()
         try:
             self._thread.run(self._start)
         except BaseException:
@@ -205,7 +205,7 @@ class SyncFacade(LoopCaller, Generic[Inner]):
             finally:
                 self._thread.stop()
 
-    def _claim(self) -> None:
+    def _check_not_started(self) -> None:
         if self._thread.loop is not None:
             raise RuntimeError(f"{self._thread.name} can be started only once; create another one")
 
@@ -227,7 +227,7 @@ class SyncFacade(LoopCaller, Generic[Inner]):
         self.stop()
 
     async def __aenter__(self) -> Self:
-        self._claim()
+        self._check_not_started()
         try:
             await self._thread.run_from_loop(self._start)
         except BaseException:
@@ -240,13 +240,13 @@ class SyncFacade(LoopCaller, Generic[Inner]):
 
 
 class AsyncFacade(SyncFacade[Any]):
-    """The same facade for coroutines: `await cluster.aio.wait(…)` leaves the caller's event loop free.
+    """The awaitable form of a facade: `await cluster.aio.wait(…)` leaves the caller's event loop free.
 
     class AwaitableCluster(AsyncFacade, Cluster): ...
     """
 
-    def __init__(self, front: SyncFacade[Any]) -> None:
-        self.__dict__ = front.__dict__
+    def __init__(self, facade: SyncFacade[Any]) -> None:
+        self.__dict__ = facade.__dict__
 
     async def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
         self._check_started()
@@ -275,7 +275,7 @@ class Handle(LoopCaller):
 
 
 class BlockingMethod(Protocol[P, Result]):
-    """What type checkers see of a method that `blocking` has created: it blocks, or can be awaited."""
+    """The static type of a method that `blocking` has created: it blocks, or can be awaited."""
 
     @overload
     def __get__(self, instance: AsyncFacade, owner: Any) -> Callable[P, Coroutine[Any, Any, Result]]: ...

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, cast
 
 PIECE_BYTES = 64 * 1024
-"""How much is encrypted at a time. A connection holds a few such pieces that `get_write_buffer_size` does not count."""
+"""Number of bytes encrypted at a time. A connection holds a few such pieces that `get_write_buffer_size` omits."""
 CLOSE_S = 30.0
 """How long a client may take to read the queue after `close`. Then the connection is aborted."""
 
@@ -37,7 +37,7 @@ class PacedTls(asyncio.Protocol):
         self._protocol = cast(asyncio.Protocol, build())
         self._queue: deque[memoryview] = deque()
         self._queued_bytes = 0
-        self._is_full = False  # the TLS transport wants no more
+        self._is_full = False  # the TLS transport has paused writing
         self._is_protocol_paused = False
         self._is_closing = False
         self._close_timer: asyncio.TimerHandle | None = None
@@ -74,7 +74,7 @@ class PacedTls(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._drop_queue()
-        protocol, self._protocol = self._protocol, asyncio.Protocol()  # ends the reference cycle
+        protocol, self._protocol = self._protocol, asyncio.Protocol()  # breaks the reference cycle
         protocol.connection_lost(error)
 
     # ---- as the transport of the real protocol ----

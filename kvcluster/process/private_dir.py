@@ -54,7 +54,7 @@ def keep_private(path: str | Path) -> None:
     path = os.path.abspath(path)
     if sys.platform != "linux":  # only nodes on Linux run real processes
         return
-    with suppress(OSError):  # where nobody can write temporary files, no nodes run either
+    with suppress(OSError):  # without a writable temporary directory, no nodes run either
         directory = _temporary_dir()
         if path.startswith(f"{directory}/"):
             return
@@ -85,7 +85,7 @@ def private_paths() -> list[str]:
 
 
 def _temporary_dir() -> Path:
-    """Returns the parent of this user's temporary directories. Raises PermissionError if others could change it."""
+    """Returns the parent of this user's temporary directories. Raises PermissionError if it is not private."""
     user = os.geteuid() if hasattr(os, "geteuid") else None
     directory = Path(tempfile.gettempdir(), PARENT.format("" if user is None else user))
     directory.mkdir(mode=0o700, exist_ok=True)
@@ -106,7 +106,7 @@ def drafts_of(path: Path) -> list[Path]:
 def open_private_file(path: Path) -> Iterator[BinaryIO]:
     """Atomically creates or replaces a file, with mode 0600 from its first byte. Yields it for writing and reading.
 
-    Others see the old file until the new one is complete. If the block raises, the old one stays. If several processes
+    Readers see the old file until the new one is complete. If the block raises, the old one stays. If several processes
     write the same file, the last writer wins.
     """
     keep_private(path)
@@ -148,7 +148,7 @@ class PrivateDir:
                         _remove_abandoned(Path(entry.path))
                 self.name = tempfile.mkdtemp(prefix="", dir=parent)
                 break
-        self._end = weakref.finalize(self, _release_dir, self.name, try_lock(self.name))
+        self._finalizer = weakref.finalize(self, _release_dir, self.name, try_lock(self.name))
 
     def __enter__(self) -> str:
         return self.name
@@ -157,15 +157,15 @@ class PrivateDir:
         self.cleanup()
 
     def cleanup(self) -> None:
-        """May be called twice."""
-        self._end()
+        """Removes the directory. Safe to call twice."""
+        self._finalizer()
 
 
 def _release_dir(path: str, lock: int | None) -> None:
     remove_dir(path)
     if lock is not None:
         os.close(lock)
-    with suppress(OSError):  # it contains others
+    with suppress(OSError):  # it still contains other directories
         os.rmdir(os.path.dirname(path))
 
 
@@ -191,7 +191,7 @@ def remove_dir(path: str | Path) -> bool:
 
 
 def _find_mounts(directory: str) -> list[bytes]:
-    """The paths of the mounts below a directory, the outer ones first. Source of the format: proc_pid_mountinfo(5)."""
+    """Returns the mount points below a directory, the outer ones first. The format is in proc_pid_mountinfo(5)."""
     with suppress(FileNotFoundError), open("/proc/self/mountinfo", "rb") as lines:
         escaped = [line.split()[4] for line in lines]
         paths = [re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), path) for path in escaped]
@@ -200,9 +200,10 @@ def _find_mounts(directory: str) -> list[bytes]:
 
 
 def try_lock(path: str | Path) -> int | None:
-    """A descriptor that holds the lock of a file or directory until it is closed; None if another process has the lock.
+    """Locks a file or directory. Returns the descriptor that holds the lock, or None if another process has it.
 
-    The system closes it when this process exits. Raises OSError if the path does not exist, or is a link.
+    The lock is released when the descriptor is closed, or this process exits. Raises OSError if the path does not
+    exist, or is a symlink.
     """
     if not HAS_FLOCK:
         return None
@@ -216,7 +217,7 @@ def try_lock(path: str | Path) -> int | None:
 
 
 def is_locked(path: Path) -> bool:
-    """Whether a process has the lock of this file, or of the file behind this link. False without a file, and on Windows."""
+    """Returns whether a process has locked this file, following symlinks. False without a file, and on Windows."""
     if not HAS_FLOCK or not path.exists():
         return False
     lock = try_lock(path.resolve())

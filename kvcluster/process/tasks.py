@@ -21,7 +21,7 @@ class Tasks(set[asyncio.Task[Any]]):
 
 async def cancel_tasks(tasks: Iterable[asyncio.Future[Any]]) -> None:
     """Cancels tasks and waits for all of them. Their exceptions are ignored."""
-    ending = list(tasks)
-    for task in ending:
+    cancelled = list(tasks)
+    for task in cancelled:
         task.cancel()
-    await asyncio.gather(*ending, return_exceptions=True)
+    await asyncio.gather(*cancelled, return_exceptions=True)

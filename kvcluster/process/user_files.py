@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 _NONBLOCK = getattr(os, "O_NONBLOCK", 0)
-_OTHERS = (os.devnull, "/dev/stdin", "/dev/fd/", "/proc/self/fd/")
+_SPECIAL_FILES = (os.devnull, "/dev/stdin", "/dev/fd/", "/proc/self/fd/")
 """Paths that are not regular files but are safe to read, such as a shell's `<(command)`, which is already open."""
 
 
@@ -23,7 +23,7 @@ def open_file(path: str | Path) -> BinaryIO:
         mode = os.fstat(descriptor).st_mode
         if stat.S_ISDIR(mode):
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
-        if not stat.S_ISREG(mode) and not str(path).startswith(_OTHERS):
+        if not stat.S_ISREG(mode) and not str(path).startswith(_SPECIAL_FILES):
             raise OSError(errno.EINVAL, "Not a regular file", str(path))
         if _NONBLOCK:
             os.set_blocking(descriptor, True)

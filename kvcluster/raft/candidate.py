@@ -1,7 +1,7 @@
 """Elections (Raft 5.2) and the pre-vote before them (Raft thesis 9.6).
 
-A member that was disconnected first asks whether it could win, for the next term but without entering it. The others hear from
-their leader and reject, so the returning member does not disturb the group with a higher term.
+A member that was disconnected first checks whether it could win the next term, without entering it. Voters that have a
+live leader reject the pre-vote, so the returning member does not disrupt the group with a higher term.
 
 Upstream: campaign and stepCandidate in raft.go.
 """
@@ -30,9 +30,10 @@ from kvcluster.raft.types import (
 
 
 def campaign(raft: Raft, *, pre_vote: bool, transfer: bool = False) -> None:
-    """Asks the voters for their (pre-)votes, and votes for itself. A single voter is leader when this returns.
+    """Requests the (pre-)votes of the voters, and votes for itself. A single voter is leader when this returns.
 
-    With `transfer` the current leader has asked for this election, so voters must not reject because they hear from it.
+    With `transfer` the current leader has requested this election, so voters must not reject it because they have a
+    live leader.
     """
     if pre_vote:
         raft.become_pre_candidate()

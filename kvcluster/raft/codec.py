@@ -6,7 +6,9 @@
     snapshot  index u64, term u64, voters u32, learners u32, data length u64; ids u64 each; data
 
 The transport marks where a message ends in a stream. The bytes must match exactly; anything else raises ValueError, so that data
-of another protocol is never taken for a message.
+of another protocol is never mistaken for a message.
+
+Upstream: raftpb, which uses protobuf instead.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ def encode_message(m: Message) -> bytes:
     """
     flags = (_REJECT if m.reject else 0) | (_HAS_SNAPSHOT if m.snapshot is not None else 0)
     try:
-        parts = [
+        chunks = [
             _HEADER.pack(
                 VERSION,
                 m.type,
@@ -55,21 +57,21 @@ def encode_message(m: Message) -> bytes:
             m.context,
         ]
         for term, index, type, data in m.entries:
-            parts.append(_ENTRY.pack(type, term, index, len(data)))
-            parts.append(data)
+            chunks.append(_ENTRY.pack(type, term, index, len(data)))
+            chunks.append(data)
         if m.snapshot is not None:
-            parts.extend(encode_snapshot(m.snapshot))
+            chunks.extend(encode_snapshot(m.snapshot))
     except StructError as error:
         raise ValueError(f"{m.type!r} cannot be encoded: {error}") from None
-    return b"".join(parts)
+    return b"".join(chunks)
 
 
 def encode_snapshot(snapshot: Snapshot) -> list[bytes]:
     """Encodes a snapshot as a list of chunks, without copying its data."""
     voters, learners = snapshot.conf_state
     ids = Struct(f"<{len(voters) + len(learners)}Q").pack(*voters, *learners)
-    head = _SNAPSHOT.pack(snapshot.index, snapshot.term, len(voters), len(learners), snapshot.size_bytes)
-    return [head, ids, *chunks_of(snapshot.data)]
+    header = _SNAPSHOT.pack(snapshot.index, snapshot.term, len(voters), len(learners), snapshot.size_bytes)
+    return [header, ids, *chunks_of(snapshot.data)]
 
 
 def decode_message(data: bytes | memoryview) -> Message:
@@ -88,64 +90,64 @@ def decode_message(data: bytes | memoryview) -> Message:
     type = _MESSAGE_TYPES.get(type_number)
     if version != VERSION or type is None or flags & ~(_REJECT | _HAS_SNAPSHOT):
         raise ValueError(f"not a raft message: version {version}, type {type_number}, flags {flags}")
-    context, at = _take(data, _HEADER.size, context_size)
-    if count * _ENTRY.size > len(data) - at:
-        raise ValueError(f"{count} entries do not fit into {len(data) - at} bytes")
+    context, offset = _take(data, _HEADER.size, context_size)
+    if count * _ENTRY.size > len(data) - offset:
+        raise ValueError(f"{count} entries do not fit into {len(data) - offset} bytes")
     entries = []
     for _ in range(count):
-        entry, at = _decode_entry(data, at)
+        entry, offset = _decode_entry(data, offset)
         entries.append(entry)
     snapshot = None
     if flags & _HAS_SNAPSHOT:
-        snapshot, at = _decode_snapshot_at(data, at)
-    if at != len(data):
-        raise ValueError(f"{len(data) - at} bytes are left over after a raft message")
+        snapshot, offset = _decode_snapshot_at(data, offset)
+    if offset != len(data):
+        raise ValueError(f"{len(data) - offset} bytes are left over after a raft message")
     reject = bool(flags & _REJECT)
     fields = (type, to, sender, term, log_term, index, entries, commit, reject, reject_hint, context, snapshot)
     return new_tuple(Message, fields)
 
 
-def _take(data: bytes, at: int, size: int) -> tuple[bytes, int]:
-    end = at + size
+def _take(data: bytes, offset: int, size: int) -> tuple[bytes, int]:
+    end = offset + size
     if end > len(data):
         raise ValueError(f"a raft message ends {end - len(data)} bytes early")
-    return data[at:end], end
+    return data[offset:end], end
 
 
-def _decode_entry(data: bytes, at: int) -> tuple[Entry, int]:
+def _decode_entry(data: bytes, offset: int) -> tuple[Entry, int]:
     try:
-        type, term, index, size = _ENTRY.unpack_from(data, at)
+        type, term, index, size = _ENTRY.unpack_from(data, offset)
     except StructError:
         raise ValueError("a raft message ends within an entry") from None
     if type not in _ENTRY_TYPES:
         raise ValueError(f"entry type {type} is not known")
-    payload, at = _take(data, at + _ENTRY.size, size)
-    return new_tuple(Entry, (term, index, type, payload)), at
+    payload, offset = _take(data, offset + _ENTRY.size, size)
+    return new_tuple(Entry, (term, index, type, payload)), offset
 
 
-def decode_snapshot(data: bytes, at: int = 0) -> Snapshot:
+def decode_snapshot(data: bytes, offset: int = 0) -> Snapshot:
     """Decodes the joined chunks of `encode_snapshot`.
 
     Args:
         data: The bytes that contain the snapshot.
-        at: The offset at which the snapshot begins.
+        offset: The offset at which the snapshot begins.
 
     Raises:
         ValueError: The bytes are not a valid snapshot.
     """
-    snapshot, end = _decode_snapshot_at(data, at)
+    snapshot, end = _decode_snapshot_at(data, offset)
     if end != len(data):
         raise ValueError(f"{len(data) - end} bytes are left over after a snapshot")
     return snapshot
 
 
-def _decode_snapshot_at(data: bytes, at: int) -> tuple[Snapshot, int]:
+def _decode_snapshot_at(data: bytes, offset: int) -> tuple[Snapshot, int]:
     try:
-        index, term, voters, learners, size = _SNAPSHOT.unpack_from(data, at)
+        index, term, voters, learners, size = _SNAPSHOT.unpack_from(data, offset)
     except StructError:
         raise ValueError("a raft message ends within a snapshot") from None
     count = voters + learners
-    ids_bytes, at = _take(data, at + _SNAPSHOT.size, 8 * count)
+    ids_bytes, offset = _take(data, offset + _SNAPSHOT.size, 8 * count)
     ids = Struct(f"<{count}Q").unpack(ids_bytes)
-    payload, at = _take(data, at, size)
-    return Snapshot(index, term, ConfState(ids[:voters], ids[voters:]), payload), at
+    payload, offset = _take(data, offset, size)
+    return Snapshot(index, term, ConfState(ids[:voters], ids[voters:]), payload), offset

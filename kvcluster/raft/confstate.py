@@ -1,4 +1,7 @@
-"""Validates the configuration of a group: its voters and learners."""
+"""Validates the configuration of a group: its voters and learners.
+
+Upstream: raftpb.ConfState.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """The errors of the Raft package. A method that raises one of them has changed nothing.
 
 They are independent of kvcluster.errors, so that the package can be used alone; the member translates them.
-"""
+
+Upstream: ErrProposalDropped in raft.go, and the errors in storage.go."""
 
 from __future__ import annotations
 
@@ -21,8 +22,8 @@ class StepRejected(RaftError):
 class LogLost(StepRejected):
     """A received message proves that some member has lost persisted entries or votes.
 
-    The error message says what was noticed. This member must stop, because its responses may differ from those of the
-    others.
+    The error message says what was noticed. This member must stop, because its responses may differ from those of its
+    peers.
     """
 
 

@@ -1,6 +1,6 @@
-"""The follower role: handles appends, heartbeats and snapshots, and tells the leader how far its log matches.
+"""The follower role: handles appends, heartbeats and snapshots, and reports how far its log matches.
 
-A response is true only after the caller has persisted the Ready that contains it (rawnode.py).
+A response is valid only after the caller has persisted the Ready that contains it (rawnode.py).
 
 Upstream: stepFollower in raft.go.
 """
@@ -27,7 +27,7 @@ from kvcluster.raft.types import (
 
 
 def step_follower(raft: Raft, m: Message) -> None:
-    """Raises ProposalDropped for a forwarded proposal if no leader is known."""
+    """Handles a message as follower. Raises ProposalDropped for a forwarded proposal if no leader is known."""
     type = m.type
     if type is APP:
         handle_append(raft, m)
@@ -43,11 +43,11 @@ def step_follower(raft: Raft, m: Message) -> None:
         raft.read_states.append(ReadState(m.index, m.context))
     elif type is TRANSFER_LEADER and raft.leader != NO_MEMBER:
         raft.outbox.append(m._replace(to=raft.leader, sender=raft.id))
-    # READ_INDEX is not forwarded, because the response would come here and not to the sender, which retries in time.
+    # READ_INDEX is not forwarded, because the response would be sent here and not to the sender, which retries after a timeout.
 
 
 def follow(raft: Raft, leader: int) -> None:
-    """A message of the term's leader arrived: becomes its follower, and restarts the election timeout."""
+    """Becomes a follower of the term's leader, whose message has arrived, and resets the election timer."""
     if raft.role is not FOLLOWER:
         raft.become_follower(raft.term, leader)
     raft.leader = leader
@@ -55,7 +55,7 @@ def follow(raft: Raft, leader: int) -> None:
 
 
 def handle_append(raft: Raft, m: Message) -> None:
-    """Appends the entries if they match this log; otherwise tells where they may match."""
+    """Appends the entries if they match this log; otherwise rejects them with a hint where the logs may match."""
     log = raft.log
     if m.index < log.committed:
         # An outdated append. Everything committed matches, and reaches further than this append.
@@ -74,14 +74,14 @@ def handle_append(raft: Raft, m: Message) -> None:
 
 
 def handle_heartbeat(raft: Raft, m: Message) -> None:
-    """step.py has checked that the commit index is not above this log."""
+    """Advances the commit index and acknowledges. step.py has checked that the index is within this log."""
     follow(raft, m.sender)
     raft.log.commit_to(m.commit)
     raft.send(HEARTBEAT_RESP, m.sender, context=m.context)
 
 
 def handle_snapshot(raft: Raft, m: Message) -> None:
-    """Responds as to an append: with the index up to which this log now matches the leader's."""
+    """Restores a snapshot if necessary, and responds with the index up to which this log matches the leader's."""
     follow(raft, m.sender)
     snapshot = m.snapshot
     if snapshot is not None and _try_restore(raft, snapshot):

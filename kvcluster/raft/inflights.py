@@ -11,7 +11,7 @@ from collections import deque
 
 
 class Inflights:
-    """At most `limit` messages. Invariant: the indexes increase strictly."""
+    """A window of at most `limit` messages. Invariant: the indexes increase strictly."""
 
     __slots__ = ("_last_indexes", "limit")
 

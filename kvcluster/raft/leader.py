@@ -59,7 +59,7 @@ def tick_leader(raft: Raft) -> None:
 
 
 def step_leader(raft: Raft, m: Message) -> None:
-    """Raises ProposalDropped for a forwarded proposal that cannot be accepted."""
+    """Handles a message as leader. Raises ProposalDropped for a forwarded proposal that cannot be accepted."""
     type = m.type
     if type is APP_RESP:
         replication.on_append_response(raft, m)
@@ -83,14 +83,17 @@ def step_leader(raft: Raft, m: Message) -> None:
 
 
 def propose(raft: Raft, datas: Sequence[bytes]) -> None:
-    """Raises ProposalDropped during a transfer of leadership, or if the limit of uncommitted data is reached."""
+    """Appends proposals. Raises ProposalDropped during a leadership transfer, or at the limit of uncommitted data."""
     if raft.transferee != NO_MEMBER:
         raise ProposalDropped(f"leadership is being transferred to member {raft.transferee}")
     replication.append_data(raft, datas)
 
 
 def propose_conf_change(raft: Raft, data: bytes) -> None:
-    """Raises ProposalDropped while another change is in progress (Raft thesis 4.1), and like `propose`."""
+    """Appends a configuration change.
+
+    Raises ProposalDropped while another change is in progress (Raft thesis 4.1), and in the cases of `propose`.
+    """
     if raft.pending_conf_index > raft.log.applied:
         raise ProposalDropped("another configuration change is in progress")
     if raft.transferee != NO_MEMBER:
@@ -100,7 +103,7 @@ def propose_conf_change(raft: Raft, data: bytes) -> None:
 
 
 def transfer_leader(raft: Raft, id: int) -> None:
-    """Brings voter `id` up to date, then tells it to start an election at once (Raft thesis 3.10)."""
+    """Brings voter `id` up to date, then sends it TIMEOUT_NOW to start an election (Raft thesis 3.10)."""
     if id == raft.id or id not in raft.tracker.voters or id == raft.transferee:
         return
     raft.transferee = id
@@ -113,23 +116,23 @@ def transfer_leader(raft: Raft, id: int) -> None:
 
 
 def report_unreachable(raft: Raft, id: int) -> None:
-    """The caller could not deliver to `id`: appends that were sent ahead are probably lost."""
+    """Switches an unreachable member to PROBE, because the pipelined appends are probably lost."""
     progress = raft.tracker.progress.get(id)
     if progress is not None and progress.state is REPLICATE:
         progress.become_probe()
 
 
 def report_reachable(raft: Raft, id: int) -> None:
-    """The caller can deliver to `id` again: sends a heartbeat at once, whose response shows what `id` lacks."""
+    """Schedules a heartbeat when `id` is reachable again. Its response shows which entries `id` lacks."""
     if id in raft.tracker.progress:
         raft.heartbeat_due = True
 
 
 def report_snapshot(raft: Raft, id: int, ok: bool) -> None:
-    """The caller has delivered a snapshot to `id`, or failed to. The member's own response decides in the end.
+    """Handles the delivery status of a snapshot to `id`. The member's own response is authoritative.
 
-    Failed: probes again from the last known position. Delivered: the member may still be installing it, so the next append waits
-    for the response to a heartbeat.
+    After a failure the leader probes again from the last known position. After a delivery the member may still be
+    installing the snapshot, so the next append waits for the response to a heartbeat.
     """
     progress = raft.tracker.progress.get(id)
     if progress is None or progress.state is not SNAPSHOT:

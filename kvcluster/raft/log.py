@@ -21,7 +21,10 @@ from kvcluster.raft.unstable import Unstable
 
 
 class RaftLog:
-    """Opens a storage, whose entries all count as persisted. `committed` and `applied` start at the compacted index."""
+    """The log on top of a storage, whose entries count as persisted.
+
+    `committed` and `applied` start at the compacted index.
+    """
 
     __slots__ = ("storage", "unstable", "committed", "applied")
 
@@ -43,7 +46,7 @@ class RaftLog:
         return self.term(self.last_index())
 
     def term(self, index: int) -> int:
-        """The term of entry `index`. Raises LogCompacted below first_index - 1, LogUnavailable above last_index."""
+        """Returns the term of entry `index`. Raises LogCompacted below first_index - 1, LogUnavailable above last_index."""
         unstable = self.unstable
         position = index - unstable.offset
         if position >= 0:
@@ -59,14 +62,14 @@ class RaftLog:
         return self.storage.term(index)
 
     def match_term(self, index: int, term: int) -> bool:
-        """Whether the entry at `index` exists with that term; then all entries before it match too (log matching)."""
+        """Returns whether the entry at `index` has that term; then all entries before it match too (log matching)."""
         try:
             return self.term(index) == term
         except (LogCompacted, LogUnavailable):
             return False
 
     def contradicts(self, index: int, term: int) -> bool:
-        """Whether a log with that entry differs from this one at or before `index`, which is committed here.
+        """Returns whether a log with that entry differs from this one at or before `index`, which is committed here.
 
         If the entry is compacted, only a term above that of the last compacted entry shows it.
         """
@@ -76,12 +79,12 @@ class RaftLog:
             return term > self.term(self.first_index() - 1)
 
     def is_up_to_date(self, index: int, term: int) -> bool:
-        """Whether a log that ends with (index, term) is at least as up to date as this one (Raft 5.4.1)."""
+        """Returns whether a log that ends with (index, term) is at least as up to date as this one (Raft 5.4.1)."""
         last_term = self.last_term()
         return term > last_term or (term == last_term and index >= self.last_index())
 
     def find_conflict(self, entries: Sequence[Entry]) -> int:
-        """The position of the first entry that this log does not contain; len(entries) if it contains all."""
+        """Returns the position of the first entry that this log does not contain; len(entries) if it contains all."""
         last_index = self.last_index()
         for position, entry in enumerate(entries):
             if entry[1] > last_index or not self.match_term(entry[1], entry[0]):
@@ -89,27 +92,27 @@ class RaftLog:
         return len(entries)
 
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
-        """The newest (index, term) at or below `index` whose term is at most `term`. Later entries cannot match.
+        """Returns the newest (index, term) at or below `index` whose term is at most `term`. Later entries cannot match.
 
-        A rejected append contains it, so that the leader skips a whole term per round trip instead of one entry (Raft 5.3). The
+        The rejection of an append contains it, so that the leader skips a whole term per round trip instead of one entry (Raft 5.3). The
         term is 0 if it is not known: compacted, or index 0.
         """
         while index > 0:
             try:
-                ours = self.term(index)
+                own_term = self.term(index)
             except (LogCompacted, LogUnavailable):
                 return index, 0
-            if ours <= term:
-                return index, ours
+            if own_term <= term:
+                return index, own_term
             index -= 1
         return 0, 0
 
     def entries(self, lo: int, max_bytes: int) -> list[Entry]:
-        """Entries from `lo` on: at most `max_bytes` of data, but at least one entry. Raises LogCompacted."""
+        """Returns the entries from `lo` on: at most `max_bytes` of data, but at least one entry. Raises LogCompacted."""
         return self.slice(lo, self.last_index() + 1, max_bytes)
 
     def slice(self, lo: int, hi: int, max_bytes: int) -> list[Entry]:
-        """Entries [lo, hi), limited like `entries`, as a new list. Raises LogCompacted, LogUnavailable."""
+        """Returns the entries [lo, hi), limited like `entries`, as a new list. Raises LogCompacted, LogUnavailable."""
         if lo >= hi:
             return []
         if lo < self.first_index():
@@ -148,7 +151,7 @@ class RaftLog:
         return True
 
     def commit_to(self, index: int) -> None:
-        """Raises `committed`, never lowers it. Raises RuntimeError above the last entry: part of the log has been lost."""
+        """Advances `committed`, never lowers it. Raises RuntimeError above the last entry: entries have been lost."""
         if index > self.committed:
             if index > self.last_index():
                 raise RuntimeError(f"commit {index} is above the last entry {self.last_index()}: was the log lost?")
@@ -158,7 +161,7 @@ class RaftLog:
         return self.committed > self.applied and self.unstable.snapshot is None
 
     def next_committed(self, max_bytes: int) -> list[Entry]:
-        """Committed entries that were not returned yet; none while a snapshot waits to be applied."""
+        """Returns the committed entries that were not returned yet; none while a snapshot waits to be applied."""
         if not self.has_next_committed():
             return []
         return self.slice(self.applied + 1, self.committed + 1, max_bytes)

@@ -6,9 +6,9 @@
       │ or acknowledged              SNAPSHOT ◀── (from either) the entries it needs are compacted
       └───────────────────────────────┘
 
-PROBE: it is unknown where its log differs from ours. One append is sent at a time, the next after an append or heartbeat
-response. REPLICATE: it follows. Appends are sent without waiting for responses (pipelining), and `next` advances when they are
-sent. SNAPSHOT: nothing is sent until the snapshot has arrived or is given up.
+PROBE: it is unknown where its log differs from the leader's. One append is sent at a time, the next after an append or heartbeat
+response. REPLICATE: the logs match. Appends are sent without waiting for responses (pipelining), and `next` advances when they are
+sent. SNAPSHOT: nothing is sent until the snapshot has arrived or has timed out.
 
 Invariant: 0 <= match < next. The member has confirmed `match`, which never decreases within a leader's term; `next` is an
 estimate, and may decrease.
@@ -51,7 +51,7 @@ class Progress:
         self.match = match
         self.next = next
         self.state = PROBE
-        self.sent_commit = 0  # the newest commit index that an append has told it
+        self.sent_commit = 0  # the newest commit index that was sent to it in an append
         self.pending_snapshot = 0  # SNAPSHOT: the index of the snapshot that was sent
         self.snapshot_ticks = 0  # SNAPSHOT: ticks since then
         self.recent_active = False  # whether it has responded since the last check of the quorum
@@ -80,7 +80,7 @@ class Progress:
         self.next = self.match + 1
 
     def become_snapshot(self, index: int) -> None:
-        """A snapshot at `index` is being sent; the entries after it come next."""
+        """Enters SNAPSHOT: a snapshot at `index` is being sent, and the entries after it are next."""
         self._enter(SNAPSHOT)
         self.pending_snapshot = index
         self.next = index + 1
@@ -105,7 +105,7 @@ class Progress:
             raise ValueError("no append may be sent while a snapshot is being sent")
 
     def try_update(self, index: int) -> bool:
-        """The member has everything up to `index`. Returns False if that was known (an outdated or duplicate response)."""
+        """Records that the member has everything up to `index`. Returns False for a stale or duplicate response."""
         if index <= self.match:
             return False
         self.match = index
@@ -114,7 +114,7 @@ class Progress:
         return True
 
     def try_decrease(self, rejected: int, match_hint: int) -> bool:
-        """The member rejected an append after `rejected`, and says that it may match up to `match_hint`.
+        """Lowers `next` after the member rejected an append after `rejected`. Its log may match up to `match_hint`.
 
         Returns False for an outdated rejection: the network may duplicate, delay and reorder messages.
         """

@@ -16,15 +16,15 @@ class VoteResult(IntEnum):
 
 
 def quorum_size(voters: int) -> int:
-    """The number of voters that form a majority: 1 of 1, 2 of 2 and 3, 3 of 4 and 5."""
+    """Returns the number of voters that form a majority: 1 of 1, 2 of 2 and 3, 3 of 4 and 5."""
     return voters // 2 + 1
 
 
 def committed_index(voters: Sequence[int], acknowledged: Mapping[int, int]) -> int:
-    """The largest number that a majority of `voters` has acknowledged. Voters missing in the mapping count as 0.
+    """Returns the largest number that a majority of `voters` has acknowledged. Voters missing in the mapping count as 0.
 
     voter 1  ████████ 8
-    voter 2  █████ 5         sorted: 2 5 8; the majority-th from the right, 5, is reached by two of three
+    voter 2  █████ 5         sorted: 2 5 8; the quorum is 2, and the second largest is 5
     voter 3  ██ 2
     """
     count = len(voters)
@@ -35,7 +35,7 @@ def committed_index(voters: Sequence[int], acknowledged: Mapping[int, int]) -> i
 
 
 def vote_result(voters: Sequence[int], votes: Mapping[int, bool]) -> VoteResult:
-    """The state of a vote. Only votes of `voters` count.
+    """Returns the state of a vote. Only votes of `voters` count.
 
     LOST means that a majority cannot be reached any more.
     """

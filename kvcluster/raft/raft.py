@@ -153,7 +153,7 @@ class Raft:
         self.leader = leader
 
     def become_pre_candidate(self) -> None:
-        """Asks whether an election could be won, without raising the term; the hard state does not change."""
+        """Starts the pre-vote phase, without raising the term. The hard state does not change."""
         self.role = PRE_CANDIDATE
         self.tracker.votes.clear()
         self.leader = NO_MEMBER
@@ -213,14 +213,17 @@ class Raft:
 
     @property
     def is_voter(self) -> bool:
-        """Whether this member is a voter in the configuration that it knows, and so may campaign."""
+        """Whether this member is a voter in its current configuration, and so may campaign."""
         return self.id in self.tracker.voters
 
     def hard_state(self) -> HardState:
         return HardState(self.term, self.vote, self.log.committed)
 
     def committed_in_term(self) -> bool:
-        """Whether an entry of the current term is committed: only then does a leader know what is committed (Raft thesis 6.4)."""
+        """Returns whether an entry of the current term is committed.
+
+        Only then is a leader's commit index up to date (Raft thesis 6.4).
+        """
         return self.log.match_term(self.log.committed, self.term)
 
     def check_invariants(self) -> None:

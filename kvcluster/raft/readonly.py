@@ -18,11 +18,11 @@ from kvcluster.raft.quorum import committed_index
 
 
 class PendingRead(NamedTuple):
-    """A batch that waits for its round. `index` is the response to `context` of member `asker`."""
+    """A batch that waits for its round. `index` is the response to `context` of member `requester`."""
 
     round: int
-    index: int  # type: ignore[assignment]  # the field's word; shadows tuple.index
-    asker: int
+    index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index
+    requester: int
     context: bytes
 
 
@@ -39,13 +39,13 @@ class ReadOnly:
     def __len__(self) -> int:
         return len(self._queue)
 
-    def begin_round(self, index: int, asker: int, context: bytes) -> None:
+    def begin_round(self, index: int, requester: int, context: bytes) -> None:
         """Begins a round for one batch. The leader must send heartbeats with `round_context` next."""
         self._round += 1
-        self._queue.append(PendingRead(self._round, index, asker, context))
+        self._queue.append(PendingRead(self._round, index, requester, context))
 
     def round_context(self) -> bytes:
-        """The context of heartbeats: the newest open round, b"" if there is none."""
+        """Returns the context for heartbeats: the newest open round, or b"" if there is none."""
         return self._round.to_bytes(8, "big") if self._queue else b""
 
     def acknowledge(self, id: int, context: bytes, self_id: int, voters: Sequence[int]) -> list[PendingRead]:

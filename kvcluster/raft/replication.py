@@ -54,7 +54,7 @@ def flush(raft: Raft) -> None:
 
 
 def _broadcast_heartbeat(raft: Raft) -> None:
-    """Limits the commit index in each heartbeat to what the member is known to have, because its log may differ from ours."""
+    """Sends heartbeats. Each commit index is capped at the member's match index, because its log may differ."""
     context = raft.read_only.round_context()
     committed = raft.log.committed
     for id, progress in raft.tracker.progress.items():
@@ -107,7 +107,7 @@ def _try_send_snapshot(raft: Raft, id: int, progress: Progress) -> bool:
 
 
 def try_commit(raft: Raft) -> bool:
-    """Commits what a quorum has, if its last entry is of this term (Raft 5.4.2, figure 8). Returns whether it has changed."""
+    """Commits what a quorum has, if its last entry is of this term (Raft 5.4.2, figure 8). Returns whether it did."""
     log = raft.log
     index = raft.tracker.committed()
     if index > log.committed and log.match_term(index, raft.term):
@@ -117,7 +117,7 @@ def try_commit(raft: Raft) -> bool:
 
 
 def on_append_response(raft: Raft, m: Message) -> None:
-    """A member accepted or rejected an append."""
+    """Handles a member's acceptance or rejection of an append."""
     progress = raft.tracker.progress.get(m.sender)
     if progress is None:
         return
@@ -127,8 +127,8 @@ def on_append_response(raft: Raft, m: Message) -> None:
     if m.reject:
         _on_rejection(raft, m, progress)
         return
-    is_news = progress.try_update(m.index)
-    if not is_news and not (progress.state is PROBE and progress.match == m.index):
+    is_updated = progress.try_update(m.index)
+    if not is_updated and not (progress.state is PROBE and progress.match == m.index):
         return
     if progress.state is PROBE:
         progress.become_replicate()
@@ -144,11 +144,12 @@ def on_append_response(raft: Raft, m: Message) -> None:
 
 
 def _on_rejection(raft: Raft, m: Message, progress: Progress) -> None:
-    """Goes back to where the logs may still match, one term at a time, and probes there at once.
+    """Backs up to where the logs may still match, one term at a time, and probes there at once.
 
-    The member's hint is its newest entry that may match. The match may be earlier in our log, at the last entry whose term is at
-    most that of the hint. Example: the member has terms 1 2 2 2 and rejects at index 4, term 3; our log is 1 1 1 3. The hint is
-    (4, term 2); our last entry with a term of at most 2 is at index 3, which is probed.
+    The member's hint is its newest entry that may match. The match may be earlier in the leader's log, at the last
+    entry whose term is at most that of the hint. Example: the member has terms 1 2 2 2 and rejects at index 4, term 3;
+    the leader has 1 1 1 3. The hint is (4, term 2); the leader's last entry with a term of at most 2 is at index 3,
+    which is probed.
     """
     hint = m.reject_hint
     if m.log_term > 0:
@@ -160,7 +161,7 @@ def _on_rejection(raft: Raft, m: Message, progress: Progress) -> None:
 
 
 def on_heartbeat_response(raft: Raft, id: int, progress: Progress) -> None:
-    """The member is active. Earlier unacknowledged messages may have been lost, so sends again."""
+    """Marks the member as active, and probes it if it lags, because unacknowledged appends may have been lost."""
     progress.recent_active = True
     progress.probe_sent = False
     if progress.match < raft.log.last_index() or progress.state is PROBE:

@@ -1,4 +1,4 @@
-"""Checks that messages from other members are plausible, before raft handles them.
+"""Validates messages from other members before Raft handles them.
 
 Checks that depend on this member's own state are in step.py.
 """
@@ -33,7 +33,7 @@ def check_message(m: Message) -> None:
 
 
 def _check_sequence(m: Message) -> None:
-    """Indexes must be consecutive, and terms must not decrease (Raft 5.3)."""
+    """Raises ValueError unless the indexes are consecutive and the terms never decrease (Raft 5.3)."""
     last_index, last_term = m.index, m.log_term
     for term, index, _, _ in m.entries:
         last_index += 1

@@ -1,6 +1,6 @@
 """Entry point for messages and ticks: compares the term, then calls the function of the current role.
 
-Rules about terms (Raft 5.1), with exceptions that keep a disconnected member from disturbing the group:
+Rules about terms (Raft 5.1), with exceptions that keep a disconnected member from disrupting the group:
   - A message with a higher term makes this member a follower. Exceptions: pre-votes do not change the term, and requests for
     votes are ignored while the leader's messages arrive (check quorum; Raft thesis 6.2).
   - A message with a lower term is ignored. Exception: a leader or pre-candidate of an old term gets a response; otherwise it
@@ -70,8 +70,11 @@ def hup(raft: Raft) -> None:
 
 
 def _may_campaign(raft: Raft) -> bool:
-    """Not a learner, not a member that is about to replace its log by a snapshot, and not one that has committed but not applied
-    a configuration change: after a restart it might win with the votes of an old configuration."""
+    """Returns whether this member may start an election.
+
+    It must be a voter, with no pending snapshot and no committed but unapplied configuration change: after a restart it
+    might otherwise win with the votes of an old configuration.
+    """
     log = raft.log
     if not raft.is_voter or log.unstable.snapshot is not None:
         return False
@@ -127,7 +130,7 @@ def _validate(raft: Raft, m: Message) -> None:
 
 
 def _check_committed(raft: Raft, m: Message) -> None:
-    """Every leader has all committed entries (Raft 5.4.3), so an append never differs from them."""
+    """Raises LogLost if an append contradicts a committed entry. Every leader has all of those (Raft 5.4.3)."""
     log = raft.log
     index = min(m.index + len(m.entries), log.committed)
     term = m.entries[index - m.index - 1].term if index > m.index else m.log_term
@@ -139,10 +142,10 @@ def _try_adopt_term(raft: Raft, m: Message) -> bool:
     """Enters the higher term of `m`, if its type allows that. Returns False if the message must be ignored."""
     type = m.type
     if type is VOTE or type is PRE_VOTE:
-        hears_leader = (
+        is_in_leader_lease = (
             raft.config.check_quorum and raft.leader != NO_MEMBER and raft.election_elapsed < raft.config.election_ticks
         )
-        if hears_leader and m.context != TRANSFER:
+        if is_in_leader_lease and m.context != TRANSFER:
             return False
     if type is PRE_VOTE or (type is PRE_VOTE_RESP and not m.reject):
         return True
@@ -151,7 +154,7 @@ def _try_adopt_term(raft: Raft, m: Message) -> bool:
 
 
 def _respond_to_old_term(raft: Raft, m: Message) -> None:
-    """Tells an old leader the current term with an empty acknowledgement, and other members with a rejected pre-vote."""
+    """Sends the current term to a stale leader in an empty acknowledgement, or to a pre-candidate in a rejection."""
     if m.type is PRE_VOTE:
         raft.send(PRE_VOTE_RESP, m.sender, reject=True)
     elif (raft.config.check_quorum or raft.config.pre_vote) and m.type in (APP, HEARTBEAT):

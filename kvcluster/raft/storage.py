@@ -1,14 +1,14 @@
 """The storage interface of the Raft log, and its in-memory implementation. Upstream: storage.go.
 
-Raft itself only reads (the first six methods). The caller writes (the others), between `ready` and `advance`, in this order:
-apply_snapshot, append, set_hard_state. A disk storage makes all three durable together.
+Raft itself only reads (the first six methods). The caller writes (the others), between `ready` and `advance`, in this
+order: apply_snapshot, append, set_hard_state. A disk storage makes all three durable together.
 
-A storage contains a snapshot (perhaps none, index 0), then entries first_index..last_index without a gap. The snapshot may be
-newer than first_index - 1: some older entries are kept for members that lag a little.
+A storage contains a snapshot (perhaps none, index 0), then entries first_index..last_index without a gap. The snapshot
+may be newer than first_index - 1: some older entries are kept for slow followers.
 
-Snapshots are made on request, because only members that lag far behind need one. Entries can be dropped without a snapshot. If
-one is needed, `snapshot` raises SnapshotUnavailable and records the request (`wants_snapshot`). The caller makes one, raft asks
-again, and the caller releases it afterwards.
+Snapshots are taken on demand, because only members that lag far behind need one. Entries can be dropped without a
+snapshot. If one is needed, `snapshot` raises SnapshotUnavailable and records the request (`wants_snapshot`). The caller
+creates one, Raft retries, and the caller releases it afterwards.
 """
 
 from __future__ import annotations

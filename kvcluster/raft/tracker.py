@@ -12,7 +12,7 @@ from kvcluster.raft.types import ConfState
 
 
 class Tracker:
-    """Created from a ConfState. `switch` replaces the configuration and keeps the data of remaining members."""
+    """The progress and votes of the members of a ConfState. `switch` keeps the data of remaining members."""
 
     __slots__ = ("conf_state", "voters", "progress", "votes", "max_inflight_messages", "is_singleton")
 
@@ -32,7 +32,7 @@ class Tracker:
         self.progress = {id: known.get(id) or Progress(0, next, self.max_inflight_messages) for id in ids}
 
     def reset(self, self_id: int, last_index: int) -> None:
-        """Forgets progress and votes, for a new role or term."""
+        """Resets progress and votes, for a new role or term."""
         self.votes.clear()
         limit = self.max_inflight_messages
         for id in self.progress:
@@ -40,12 +40,12 @@ class Tracker:
             self.progress[id] = Progress(match, last_index + 1, limit)
 
     def committed(self) -> int:
-        """The newest index that a quorum has."""
+        """Returns the newest index that a quorum has."""
         progress = self.progress
         return committed_index(self.voters, {id: progress[id].match for id in self.voters})
 
     def quorum_active(self, self_id: int) -> bool:
-        """Whether a quorum, including this member, was active since the last call. Starts the next period."""
+        """Returns whether a quorum, including this member, was active since the last call. Starts the next period."""
         active = 0
         for id in self.voters:
             progress = self.progress[id]

@@ -32,11 +32,11 @@ NO_MEMBER: Final = 0
 """The ID that no member has. It stands for no known leader, or no vote."""
 
 TRANSFER: Final = b"transfer"
-"""Context of a VOTE that the leader requested (TIMEOUT_NOW): voters must not reject it because they hear from the leader."""
+"""Context of a VOTE that the leader requested (TIMEOUT_NOW): voters must not reject it for having a live leader."""
 
 
 class EntryType(IntEnum):
-    """Whether an entry is for the state machine, or is a configuration change."""
+    """The type of an entry: a command for the state machine, or a configuration change."""
 
     NORMAL = 0
     CONF_CHANGE = 1
@@ -46,7 +46,7 @@ class Entry(NamedTuple):
     """One log entry. A new leader appends one with empty `data`, to commit earlier entries."""
 
     term: int
-    index: int  # type: ignore[assignment]  # the field's word; shadows tuple.index
+    index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index
     type: int
     data: bytes
 
@@ -127,9 +127,12 @@ class Snapshot(NamedTuple):
 
 
 class ReadState(NamedTuple):
-    """Reads of batch `context` are linearizable once everything up to `index` is applied (Raft thesis 6.4)."""
+    """The result of a ReadIndex request (Raft thesis 6.4).
 
-    index: int  # type: ignore[assignment]  # the field's word; shadows tuple.index
+    Reads of batch `context` are linearizable once everything up to `index` is applied.
+    """
+
+    index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index
     context: bytes
 
 
@@ -169,7 +172,7 @@ def payload_size(entries: Sequence[Entry]) -> int:
 
 
 def limit_size(entries: list[Entry], max_bytes: int) -> list[Entry]:
-    """The longest prefix with at most `max_bytes` of data, but at least one entry; the list itself if everything fits."""
+    """Returns the longest prefix with at most `max_bytes` of data, but at least one entry. It may be the same list."""
     if payload_size(entries) <= max_bytes:
         return entries
     size = 0

@@ -15,7 +15,7 @@ from kvcluster.raft.types import Entry, Snapshot
 
 
 class Unstable:
-    """Invariant: entry i is entries[i - offset]; a pending snapshot is directly before offset or earlier."""
+    """The unpersisted tail of the log. Entry i is entries[i - offset]; a pending snapshot is before `offset`."""
 
     __slots__ = ("entries", "offset", "snapshot")
 
@@ -38,7 +38,7 @@ class Unstable:
             self.entries.extend(entries)
 
     def stable_to(self, index: int, term: int) -> None:
-        """Entries up to `index` are persisted, if the one there still has that term."""
+        """Marks the entries up to `index` as persisted, if the one there still has that term."""
         position = index - self.offset
         entries = self.entries
         if not 0 <= position < len(entries) or entries[position][0] != term:

@@ -58,7 +58,7 @@ class RealNodes:
         host: str = "",
         open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
     ) -> None:
-        self._open_machine = open_node_host
+        self._open_node_host = open_node_host
         self._runtime = runtime
         self._client = client
         self._host = host
@@ -75,7 +75,7 @@ class RealNodes:
     async def run(self) -> None:
         """Registers the nodes and runs their pods until cancelled."""
         with PrivateDir() as private:
-            async with self._open_machine(self._runtime, self._clock) as node_host:
+            async with self._open_node_host(self._runtime, self._clock) as node_host:
                 if node_host.network.limits:
                     log.warning("%s", node_host.network.limits)
                 try:
@@ -97,7 +97,7 @@ class RealNodes:
                 LocalVolumeController, directory=directory / "volumes", remove_dir=network.remove_dir
             ),
             "local-instance-controller": partial(
-                LocalInstanceController, instances=self._tasks, start=start, end=self._remove
+                LocalInstanceController, instances=self._tasks, start=start, stop=self._remove
             ),
         }
         manager = ControllerManager(self._client.acting_as(CLOUD_AGENT), self._clock, (), others=others)
@@ -117,7 +117,7 @@ class RealNodes:
             cloud.close()
 
     async def _run_node(self, name: str, node_host: NodeHost, directory: Path) -> None:
-        """Runs a node until cancelled. If its kubelet fails, the pods continue to run, and a new kubelet finds them."""
+        """Runs a node until cancelled. If its kubelet fails, the pods keep running, and a new kubelet adopts them."""
         taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
         has_services = isinstance(node_host.network, NodeNamespace)
         dns = ClusterDns(SERVICES.dns_address if has_services else "", SERVICES.domain)

@@ -24,7 +24,7 @@ def name_runtime(runtime: Runtime, socket: str | Path | None) -> str:
 
 
 def check_runtime(name: str) -> str:
-    """Returns the name. Raises ValueError if the runtime is unknown, or if the host cannot run it."""
+    """Validates a runtime name and returns it. Raises ValueError if it is unknown, or if the host cannot run it."""
     kind, _, socket = name.partition(":")
     if kind not in RUNTIMES or (socket and kind != "cri"):
         raise ValueError(f"runtime is {name!r}; it must be one of: {', '.join(RUNTIMES)}")
@@ -48,15 +48,15 @@ def check_runtime(name: str) -> str:
 def add_implied_controllers(
     controllers: Iterable[T], nodes: int, runtime: str, access: AccessConfig
 ) -> tuple[T | str, ...]:
-    """Adds to "*" the controllers for simulated volumes and, with the Node authorizer, those for joining machines."""
-    from apiserver.controllers import FOR_MACHINES, SIMULATED_VOLUMES  # lazy: the node process runs none
+    """Adds to "*" the controllers for simulated volumes and, with the Node authorizer, those for joining nodes."""
+    from apiserver.controllers import EXTERNAL_NODE_CONTROLLERS, SIMULATED_VOLUMES  # lazy: the node process runs none
 
-    chosen: tuple[T | str, ...] = tuple(controllers)
-    if "*" in chosen and nodes and runtime == "simulated":
-        chosen = *chosen, SIMULATED_VOLUMES
-    if "*" in chosen and "Node" in access.authorization_modes:
-        chosen = *chosen, *FOR_MACHINES
-    return chosen
+    names: tuple[T | str, ...] = tuple(controllers)
+    if "*" in names and nodes and runtime == "simulated":
+        names = *names, SIMULATED_VOLUMES
+    if "*" in names and "Node" in access.authorization_modes:
+        names = *names, *EXTERNAL_NODE_CONTROLLERS
+    return names
 
 
 def check_cloud(name: str, nodes: int, runtime: str) -> bool:

@@ -1,4 +1,4 @@
-"""The built-in controllers (upstream: kube-controller-manager), and the public API for writing your own.
+"""The built-in controllers, and the public API for writing your own.
 
 manager                   selects controllers, and runs their informers and workers
 controller                the base classes, and shared API writes
@@ -38,6 +38,8 @@ policy_types              type-checks ValidatingAdmissionPolicies
 clouds/                   cloud-controller-manager and the cloud providers
 
 Modules are loaded lazily, because a custom controller needs only the base class.
+
+Upstream: pkg/controller, which kube-controller-manager runs.
 """
 
 from typing import TYPE_CHECKING
@@ -55,7 +57,7 @@ if TYPE_CHECKING:
     from apiserver.controllers.local_volumes import LocalVolumeController
     from apiserver.controllers.manager import (
         CONTROLLERS,
-        FOR_MACHINES,
+        EXTERNAL_NODE_CONTROLLERS,
         SIMULATED_VOLUMES,
         ControllerManager,
         choose_controllers,

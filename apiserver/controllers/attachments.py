@@ -4,7 +4,9 @@
     no pod is left, and the kubelet no longer has it in status.volumesInUse ─► both are removed
 
 Only nodes with the annotation MANAGED are handled. Simulated nodes do not have it.
-Source of the rules and messages: kube-controller-manager 1.34.3, and pkg/controller/volume/attachdetach.
+The rules and messages follow kube-controller-manager 1.34.3.
+
+Upstream: pkg/controller/volume/attachdetach.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ SHARED_MODES = {"ReadWriteMany", "ReadOnlyMany"}
 
 
 def _unique_name(source: Object) -> str:
-    """The volume's unique name, as it appears in a node's status."""
+    """Returns the volume's unique name, as it appears in a node's status."""
     return f"kubernetes.io/csi/{source['driver']}^{source['volumeHandle']}"
 
 
@@ -46,25 +48,25 @@ class AttachDetachController(ObjectController):
         self._attachments = informer(ATTACHMENTS)
         self._recorder = context.recorder("attachdetach-controller")
         index_by_claim(self._pods)
-        self._claims.add_handler(on_change=self._claim_seen)
-        self._pods.add_handler(on_change=self._pod_seen, on_delete=self._pod_seen)
-        self._attachments.add_handler(on_change=self._attachment_seen, on_delete=self._attachment_seen)
-        self._nodes.add_handler(on_add=self._node_seen, on_update=if_changed(_attach_state, self._node_seen))
+        self._claims.add_handler(on_change=self._on_claim_event)
+        self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._on_pod_event)
+        self._attachments.add_handler(on_change=self._on_attachment_event, on_delete=self._on_attachment_event)
+        self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(_attach_state, self._on_node_event))
 
-    def _claim_seen(self, claim: Object) -> None:
+    def _on_claim_event(self, claim: Object) -> None:
         if claim["spec"].get("volumeName"):
             self.queue.add(claim["spec"]["volumeName"])
 
-    def _pod_seen(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: Object) -> None:
         for key in claims_of(pod):
             claim = self._claims.store.find(key)
             if claim is not None:
-                self._claim_seen(claim)
+                self._on_claim_event(claim)
 
-    def _attachment_seen(self, attachment: Object) -> None:
+    def _on_attachment_event(self, attachment: Object) -> None:
         self.queue.add(attachment["spec"]["source"].get("persistentVolumeName") or "")
 
-    def _node_seen(self, node: Object) -> None:
+    def _on_node_event(self, node: Object) -> None:
         if _attach_state(node)[0]:
             for volume in self._objects.store.objects():
                 self.enqueue(volume)
@@ -90,15 +92,15 @@ class AttachDetachController(ObjectController):
         for node, pods in users.items():
             if node in attached:
                 if (attached[node].get("status") or {}).get("attached") and not is_deleting(attached[node]):
-                    await self._report(node, source, pods, key)
+                    await self._report_attached(node, source, pods, key)
             elif is_exclusive and attached:
-                self._reject(key, pods, [pod for other in attached for pod in users.get(other, ())])
+                self._report_multi_attach(key, pods, [pod for other in attached for pod in users.get(other, ())])
             else:
                 await self._attach(node, source, key)
                 attached[node] = {}
 
     def _users_of(self, volume: Object) -> dict[str, Objects]:
-        """The pods that use the volume, by their nodes."""
+        """Returns the pods that use the volume, by node name."""
         claim = volume["spec"].get("claimRef") or {}
         found: dict[str, Objects] = {}
         for pod in pods_with(f"{claim.get('namespace')}/{claim.get('name')}", self._pods):
@@ -125,7 +127,7 @@ class AttachDetachController(ObjectController):
         if not is_deleting(attachment):
             await delete_object(self._client, ATTACHMENTS, attachment)
 
-    async def _report(self, node: str, source: Object, pods: Objects, volume: str) -> None:
+    async def _report_attached(self, node: str, source: Object, pods: Objects, volume: str) -> None:
         if await self._set_attached(node, source, is_attached=True):
             for pod in pods:
                 message = f'AttachVolume.Attach succeeded for volume "{volume}"'
@@ -147,16 +149,16 @@ class AttachDetachController(ObjectController):
             await self._client.patch_status(NODES, name, {**patch, "status": {"volumesAttached": wanted}})
         return True
 
-    def _reject(self, volume: str, pods: Objects, others: Objects) -> None:
-        why = "Volume is already exclusively attached to one node and can't be attached to another"
+    def _report_multi_attach(self, volume: str, pods: Objects, others: Objects) -> None:
+        detail = "Volume is already exclusively attached to one node and can't be attached to another"
         if others:
-            why = f"Volume is already used by pod(s) {', '.join(each['metadata']['name'] for each in others)}"
+            detail = f"Volume is already used by pod(s) {', '.join(each['metadata']['name'] for each in others)}"
         for pod in pods:
-            message = f'Multi-Attach error for volume "{volume}" {why}'
+            message = f'Multi-Attach error for volume "{volume}" {detail}'
             self._recorder.event(pod, "Warning", "FailedAttachVolume", message)
 
 
 def _attach_state(node: Object) -> tuple[bool, list[str]]:
-    """Whether the node leaves attaching to this controller, and the volumes that it has mounted."""
+    """Returns whether this controller manages the node's attachments, and the node's volumesInUse."""
     annotations = node["metadata"].get("annotations") or {}
     return annotations.get(MANAGED) == "true", (node.get("status") or {}).get("volumesInUse") or []

@@ -14,7 +14,7 @@ from apiserver.objects.meta import label_selector_of
 TRIGGER_TIME = "endpoints.kubernetes.io/last-change-trigger-time"
 
 BackendPort = tuple[str, int, str, str | None]
-"""(name, port, protocol, appProtocol)"""
+"""A backend's port: (name, port, protocol, appProtocol)."""
 
 
 class Backend(NamedTuple):
@@ -28,9 +28,9 @@ class Backend(NamedTuple):
     ports: tuple[BackendPort, ...]
 
     def describe(self, service: Object) -> Object:
-        """The fields that endpoints have in both EndpointSlices and Endpoints: targetRef, nodeName and hostname.
+        """Returns the fields that EndpointSlices and Endpoints share: targetRef, nodeName and hostname.
 
-        hostname: only if the pod's subdomain is the Service's name.
+        The hostname is set only if the pod's subdomain is the Service's name.
         """
         spec, metadata = self.pod["spec"], self.pod["metadata"]
         reference = {"kind": "Pod", **{field: metadata[field] for field in ("namespace", "name", "uid")}}
@@ -40,7 +40,7 @@ class Backend(NamedTuple):
 
 
 def has_selector(service: Object) -> bool:
-    """Whether endpoints are computed for the Service. Without a selector, or for an ExternalName, users write them."""
+    """Returns whether endpoints are computed for the Service: it has a selector and is not an ExternalName."""
     spec = service.get("spec") or {}
     return bool(spec.get("selector")) and spec.get("type") != "ExternalName"
 
@@ -52,7 +52,7 @@ def address_family(service: Object) -> str:
 
 
 def find_backends(service: Object, pods: Informer) -> list[Backend]:
-    """The Service's pods that have an address of its family and are not finished, by name."""
+    """Returns the Service's unfinished pods that have an address of its IP family, sorted by name."""
     spec = service["spec"]
     selector = label_selector_of({"matchLabels": spec["selector"]})
     publish_all = bool(spec.get("publishNotReadyAddresses"))
@@ -74,7 +74,7 @@ def find_backends(service: Object, pods: Informer) -> list[Backend]:
 
 
 def _ports(service: Object, pod: Object) -> tuple[BackendPort, ...]:
-    """The Service's ports on this pod, without named target ports that the pod does not have."""
+    """Returns the Service's ports on this pod, without named target ports that the pod does not have."""
     found: list[BackendPort] = []
     for port in service["spec"].get("ports") or ():
         protocol = port.get("protocol") or "TCP"
@@ -98,7 +98,7 @@ def _target_port(port: Object, protocol: str, pod: Object) -> int | None:
 
 
 def services_of(pod: Object, services: Informer) -> list[Object]:
-    """The Services whose selector matches the pod."""
+    """Returns the Services whose selector matches the pod."""
     labels = pod["metadata"].get("labels") or {}
     return [
         service
@@ -115,11 +115,12 @@ class TriggerTimes:
     """
 
     def __init__(self, services: Informer) -> None:
-        self._known: dict[str, dict[str, str]] = {}  # by Service; the time of each pod by name, and "" for the Service
+        # The last change times by Service key, then by pod name. The name "" stands for the Service.
+        self._known: dict[str, dict[str, str]] = {}
         services.add_handler(on_delete=lambda service: self._known.pop(key_of(service), None))
 
     def take(self, service: Object, backends: list[Backend]) -> dict[str, str]:
-        """The annotation for the changes since the last call; {} if there are none."""
+        """Returns the annotation for the changes since the last call, or {} if there are none."""
         times = {"": service["metadata"].get("creationTimestamp") or ""}
         for backend in backends:
             since = (find_condition(backend.pod, "Ready") or {}).get("lastTransitionTime")
@@ -131,8 +132,8 @@ class TriggerTimes:
 
 
 def annotate(obj: Object, trigger_time: dict[str, str]) -> None:
-    """Replaces the annotation of a copy that is about to be written."""
+    """Replaces the trigger time annotation in place, on a copy that is about to be written."""
     annotations = obj["metadata"].pop("annotations", None) or {}
-    annotations = {name: text for name, text in annotations.items() if name != TRIGGER_TIME} | trigger_time
+    annotations = {name: value for name, value in annotations.items() if name != TRIGGER_TIME} | trigger_time
     if annotations:
         obj["metadata"]["annotations"] = annotations

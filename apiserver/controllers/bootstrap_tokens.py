@@ -1,8 +1,9 @@
 """The bootstrap signer and token cleaner: sign cluster-info with each bootstrap token, and delete expired tokens.
 
-`kubeadm join` gets the ConfigMap kube-public/cluster-info without credentials, and trusts it because of the signature that only
-the owners of the token can make (JSON Web Signature, HS256, detached payload). Source: Kubernetes' documentation of bootstrap
-tokens, and pkg/controller/bootstrap.
+`kubeadm join` reads the ConfigMap kube-public/cluster-info without credentials. It trusts it because of a signature
+that only holders of the token can create (JSON Web Signature, HS256, detached payload).
+
+Upstream: pkg/controller/bootstrap, and the documentation of bootstrap tokens.
 """
 
 from __future__ import annotations
@@ -21,19 +22,19 @@ SIGNATURE = "jws-kubeconfig-"
 """The prefix of signature keys in the ConfigMap. The token ID follows."""
 
 
-def _read(secret: Object) -> dict[str, str]:
+def _decode_data(secret: Object) -> dict[str, str]:
     return {key: b64decode(value).decode(errors="replace") for key, value in (secret.get("data") or {}).items()}
 
 
 def sign(content: str, id: str, secret: str) -> str:
-    """The signature of `content` that the token id.secret makes."""
+    """Returns the detached JWS of `content`, signed with the token `id`.`secret`."""
 
     def encode(data: bytes) -> str:
         return urlsafe_b64encode(data).rstrip(b"=").decode()
 
-    head = encode(f'{{"alg":"HS256","kid":"{id}"}}'.encode())
-    made = hmac.digest(secret.encode(), f"{head}.{encode(content.encode())}".encode(), "sha256")
-    return f"{head}..{encode(made)}"
+    header = encode(f'{{"alg":"HS256","kid":"{id}"}}'.encode())
+    signature = hmac.digest(secret.encode(), f"{header}.{encode(content.encode())}".encode(), "sha256")
+    return f"{header}..{encode(signature)}"
 
 
 class _TokenController(Controller):
@@ -43,8 +44,8 @@ class _TokenController(Controller):
         super().__init__(context)
         self._secrets = context.informers.informer(SECRETS, namespace=NAMESPACE, field_selector=f"type={SECRET_TYPE}")
 
-    def _left_s(self, data: dict[str, str]) -> float:
-        """Seconds until a token expires; infinite if it never does, 0 if its expiration cannot be read."""
+    def _remaining_s(self, data: dict[str, str]) -> float:
+        """Returns the seconds until a token expires: infinity if it never does, 0 if its expiration is invalid."""
         try:
             return parse_time(data["expiration"]) - self._clock.now_s() if data.get("expiration") else float("inf")
         except ValueError:
@@ -52,7 +53,7 @@ class _TokenController(Controller):
 
 
 class TokenCleaner(_TokenController):
-    """Deletes expired tokens. Keys are their Secrets."""
+    """Deletes expired tokens. Queue keys are their Secrets."""
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
@@ -62,15 +63,15 @@ class TokenCleaner(_TokenController):
         secret = self._secrets.store.find(key)
         if secret is None:
             return
-        left_s = self._left_s(_read(secret))
-        if left_s <= 0:
+        remaining_s = self._remaining_s(_decode_data(secret))
+        if remaining_s <= 0:
             await delete_object(self._client, SECRETS, secret)
-        elif left_s < float("inf"):
-            self.queue.add_after(key, left_s, is_routine=True)
+        elif remaining_s < float("inf"):
+            self.queue.add_after(key, remaining_s, is_routine=True)
 
 
 class BootstrapSigner(_TokenController):
-    """Writes the signatures of all tokens for signing. The only key is the ConfigMap."""
+    """Signs cluster-info with every token that has the signing usage. The only queue key is that ConfigMap."""
 
     workers = 1
 
@@ -89,10 +90,10 @@ class BootstrapSigner(_TokenController):
         info = self._config_maps.store.find(key)
         if info is None or "kubeconfig" not in (info.get("data") or {}):
             return
-        data = {name: text for name, text in info["data"].items() if not name.startswith(SIGNATURE)}
+        data = {name: value for name, value in info["data"].items() if not name.startswith(SIGNATURE)}
         for secret in self._secrets.store.objects():
-            token = _read(secret)
-            if token.get("usage-bootstrap-signing") == "true" and self._left_s(token) > 0:
+            token = _decode_data(secret)
+            if token.get("usage-bootstrap-signing") == "true" and self._remaining_s(token) > 0:
                 id = token.get("token-id", "")
                 data[SIGNATURE + id] = sign(data["kubeconfig"], id, token.get("token-secret", ""))
         if data != info["data"]:

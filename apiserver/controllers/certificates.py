@@ -11,6 +11,7 @@ Signers (kubernetes.io/…) and what they sign:
     legacy-unknown                  anything
 
 Without a CA nothing is signed, as with kube-controller-manager without --cluster-signing-cert-file.
+
 Upstream: pkg/controller/certificates, and the documentation of signers.
 """
 
@@ -36,9 +37,12 @@ SIGNERS = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING, LEGACY)
 MAX_S = 365 * 86_400
 MIN_S = 600
 SHORT_S = 8 * 3600
-"""Certificates are backdated by 5 minutes. Those that last longer than this also expire 5 minutes earlier."""
+"""The longest lifetime of a short-lived certificate, in seconds.
+
+All certificates are backdated by 5 minutes. Longer-lived ones also expire 5 minutes earlier.
+"""
 KEPT_S, PENDING_S = 3600.0, 86_400.0
-"""How long a decided and an undecided request is kept, in seconds."""
+"""The retention periods of decided and of pending CSRs, in seconds."""
 
 NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
 _KEY_USAGES = {"digital signature", "key encipherment"}
@@ -77,7 +81,7 @@ class CertificateApprover(_RequestController):
                 return
 
     async def _is_authorized(self, spec: Object, subresource: str) -> bool:
-        """Whether the requester may create this subresource of certificatesigningrequests."""
+        """Returns whether the requester may create this subresource of certificatesigningrequests."""
         attributes = {"group": "certificates.k8s.io", "resource": "certificatesigningrequests", "verb": "create",
                       "version": "*", "subresource": subresource}  # fmt: skip
         user = {"user": spec.get("username", ""), "uid": spec.get("uid", ""), "groups": spec.get("groups") or [],
@@ -121,12 +125,12 @@ class CertificateSigner(_RequestController):
 
 
 class CertificateCleaner(_RequestController):
-    """Deletes requests an hour after they were decided, or a day after they were created."""
+    """Deletes CSRs an hour after they were decided, or a day after they were created."""
 
     async def reconcile_object(self, key: str, request: Object) -> None:
-        left_s = _expires_s(request) - self._clock.now_s()
-        if left_s > 0:
-            self.queue.add_after(key, left_s, is_routine=True)
+        remaining_s = _expires_s(request) - self._clock.now_s()
+        if remaining_s > 0:
+            self.queue.add_after(key, remaining_s, is_routine=True)
         else:
             await delete_object(self._client, REQUESTS, request)
 
@@ -140,20 +144,20 @@ def _condition_types(request: Object) -> set[str]:
 
 
 def _expires_s(request: Object) -> float:
-    """When to delete the request, in seconds since the epoch."""
+    """Returns the time at which the CSR is deleted, in seconds since the epoch."""
     decided = [parse_time(each["lastUpdateTime"]) for each in _conditions(request) if each.get("lastUpdateTime")]
     return max(decided) + KEPT_S if decided else parse_time(request["metadata"]["creationTimestamp"]) + PENDING_S
 
 
-def _with_condition(request: Object, kind: str, reason: str, message: str) -> Object:
+def _with_condition(request: Object, condition_type: str, reason: str, message: str) -> Object:
     changed = copy.deepcopy(request)
     conditions = changed.setdefault("status", {}).setdefault("conditions", [])
-    conditions.append({"type": kind, "status": "True", "reason": reason, "message": message})
+    conditions.append({"type": condition_type, "status": "True", "reason": reason, "message": message})
     return changed
 
 
 def _parse(request: Object) -> Any:
-    """The parsed request; None if it is not valid."""
+    """Returns the parsed certificate request, or None if it is invalid."""
     from kvcluster.security.pki import PkiError, parse_request
 
     try:
@@ -168,9 +172,9 @@ def _validate(spec: Object, parsed: Any) -> str:
     if signer == LEGACY:
         return ""
     if signer == CLIENT:
-        others = [usage for usage in spec.get("usages") or () if usage not in (*_KEY_USAGES, "client auth")]
-        if others:
-            return f"invalid usage for client certificate: {others[0]}"
+        invalid = [usage for usage in spec.get("usages") or () if usage not in (*_KEY_USAGES, "client auth")]
+        if invalid:
+            return f"invalid usage for client certificate: {invalid[0]}"
         if "client auth" not in usages:
             return "missing required usage for client certificate: client auth"
         return "organization system:masters is not signed" if "system:masters" in parsed.organizations else ""

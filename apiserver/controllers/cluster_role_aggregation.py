@@ -2,6 +2,7 @@
 
 Such a ClusterRole gets the rules of every role that one of its selectors matches, in the order of the roles' names and without
 duplicates. They are written by server-side apply, which leaves labels and annotations to their owners.
+
 Upstream: pkg/controller/clusterroleaggregation.
 """
 
@@ -19,7 +20,7 @@ MANAGER = "clusterrole-aggregation-controller"
 
 
 class ClusterRoleAggregationController(ObjectController):
-    """All ClusterRoles with an aggregationRule are reconciled when any ClusterRole changes."""
+    """Reconciles all ClusterRoles with an aggregationRule whenever any ClusterRole changes."""
 
     resource = CLUSTER_ROLES
     workers = 1
@@ -50,7 +51,7 @@ class ClusterRoleAggregationController(ObjectController):
 
 
 def gather_rules(role: Object, roles: list[Object]) -> list[Any]:
-    """The rules that the role should have. An empty selector matches every role."""
+    """Returns the aggregated rules of the role. An empty selector matches every role."""
     others = [other for other in roles if other["metadata"]["name"] != role["metadata"]["name"]]
     others.sort(key=lambda other: str(other["metadata"]["name"]))
     rules: list[Any] = []

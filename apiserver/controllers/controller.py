@@ -2,7 +2,9 @@
 
 `reconcile` compares the desired state of one object with the actual state in the informers, and makes the missing
 changes through the client. It is level-triggered: it may be called for any key at any time, and must be idempotent.
-Informer objects are shared: copy them before changing them. Upstream: the `Reconciler` of controller-runtime.
+Informer objects are shared: copy them before changing them.
+
+Upstream: the `Reconciler` of controller-runtime.
 """
 
 from __future__ import annotations
@@ -28,20 +30,18 @@ from apiserver.objects.meta import format_time
 
 
 class ControllerContext(NamedTuple):
-    """The dependencies that the manager passes to a controller: a client, shared informers, a clock and an event
-    recorder.
-    """
+    """The dependencies that the manager passes to a controller: a client, informers, a clock and a recorder."""
 
     client: Client
     informers: InformerFactory
     clock: TimerClock
     # Returns a new EventRecorder for a component, which uses `client`; the manager closes it.
     recorder: Callable[..., EventRecorder]
-    # CA certificate (PEM) that is published into every namespace.
+    # The CA certificate (PEM) that is published into every namespace.
     root_ca: str = ""
     # Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
     signing: Callable[[], tuple[bytes, bytes]] | None = None
-    # (service account, name of a Secret) → the token to store in that Secret.
+    # Returns the token to store in a Secret, given a ServiceAccount and the Secret's name.
     sign_account_token: Callable[[Object, str], str] | None = None
     # Seconds until the garbage collector starts to watch every resource, unless its `begin` is called earlier.
     collect_after_s: float = 0.0
@@ -120,6 +120,14 @@ class ObjectController(Controller):
     """A controller that reconciles each object of one resource whenever it changes.
 
     Subclasses set `resource` and implement `reconcile_object`. Deleted objects are not reconciled.
+
+    Example:
+
+        class ConfigMapPrinter(ObjectController):
+            resource = "configmaps"
+
+            async def reconcile_object(self, key, obj):
+                print(key, obj.get("data"))
     """
 
     resource: str
@@ -148,12 +156,14 @@ class ObjectController(Controller):
         """
 
 
-def if_changed(facts: Callable[[Object], object], seen: Callable[[Object], object]) -> Callable[[Object, Object], None]:
-    """Returns an `on_update` handler that calls `seen` with the new object only if the result of `facts` changed."""
+def if_changed(
+    extract: Callable[[Object], object], handler: Callable[[Object], object]
+) -> Callable[[Object, Object], None]:
+    """Returns an `on_update` handler that calls `handler` with the new object if the result of `extract` changed."""
 
     def updated(old: Object, new: Object) -> None:
-        if facts(old) != facts(new):
-            seen(new)
+        if extract(old) != extract(new):
+            handler(new)
 
     return updated
 
@@ -180,7 +190,7 @@ async def delete_object(
 
     Args:
         client: Sends the request.
-        resource: Such as "pods" or "apps/v1/deployments".
+        resource: The object's resource, such as "pods" or "apps/v1/deployments".
         obj: The object, as it was read.
         resource_version: A further precondition: the resourceVersion that the object must have.
         grace_period_s: Seconds that a pod's containers get to terminate. Defaults to the pod's own grace period.
@@ -219,11 +229,11 @@ async def patch_metadata(
 async def set_finalizer(
     client: Client, resource: ResourceLike | str, obj: Object, finalizer: str, *, present: bool
 ) -> None:
-    """Adds or removes a finalizer. Does nothing if it is already so, or if the object is gone.
+    """Adds or removes a finalizer. Does nothing if no change is needed, or if the object is gone.
 
     Args:
         client: Sends the request.
-        resource: Such as "pods" or "apps/v1/deployments".
+        resource: The object's resource, such as "pods" or "apps/v1/deployments".
         obj: The object, as it was read.
         finalizer: The finalizer's name.
         present: True adds the finalizer, False removes it.
@@ -238,7 +248,7 @@ async def set_finalizer(
 
 
 async def patch_status(client: Client, resource: ResourceLike | str, obj: Object, status: Object) -> None:
-    """Changes fields in the status of the object with this uid, unless it is gone."""
+    """Patches the object's status with a UID precondition. Does nothing if it is gone or was replaced."""
     metadata = obj["metadata"]
     with ignoring("NotFound", "Conflict"):
         patch = {"metadata": {"uid": metadata["uid"]}, "status": status}
@@ -246,7 +256,10 @@ async def patch_status(client: Client, resource: ResourceLike | str, obj: Object
 
 
 async def mark_disrupted(client: Client, pod: Object, reason: str, message: str, now_s: float, **status: str) -> None:
-    """Sets the condition DisruptionTarget of a pod that is about to be deleted, and other status fields. Ignores missing pods."""
+    """Sets the condition DisruptionTarget, and any other status fields, on a pod that is about to be deleted.
+
+    Does nothing if the pod is gone.
+    """
     condition = {
         "type": "DisruptionTarget",
         "status": "True",

@@ -1,11 +1,17 @@
 """The CronJob controller: creates a Job at each scheduled time, and deletes old ones.
 
-One reconcile: remove finished and missing Jobs from status.active; delete finished Jobs beyond the history limits; find the
-latest scheduled time that has passed; create its Job, unless startingDeadlineSeconds are over (concurrencyPolicy Forbid: not
-while another Job runs; Replace: delete that one first); reconcile again at the next scheduled time.
+Each reconcile takes these steps:
 
-A Job's name is made from its scheduled time, so that each time gets one Job at most. Of several missed times, only the latest
-gets a Job. Upstream: pkg/controller/cronjob.
+1. Remove finished and missing Jobs from status.active.
+2. Delete finished Jobs beyond the history limits.
+3. Create the Job for the latest scheduled time that has passed, unless startingDeadlineSeconds have elapsed. If another
+   Job is running, concurrencyPolicy Forbid creates none, and Replace deletes the running Job first.
+4. Requeue the CronJob for the next scheduled time.
+
+A Job's name is derived from its scheduled time, so that each time gets at most one Job. Of several missed times, only
+the latest gets a Job.
+
+Upstream: pkg/controller/cronjob.
 """
 
 from __future__ import annotations
@@ -38,10 +44,10 @@ class CronJobController(ObjectController):
         super().__init__(context)
         self._jobs = context.informers.informer(JOBS)
         self._recorder = context.recorder("cronjob-controller")
-        job_updated = if_changed(lambda job: (is_finished(job), controller_of(job)), self._job_seen)
-        self._jobs.add_handler(on_add=self._job_seen, on_update=job_updated, on_delete=self._job_seen)
+        job_updated = if_changed(lambda job: (is_finished(job), controller_of(job)), self._on_job_event)
+        self._jobs.add_handler(on_add=self._on_job_event, on_update=job_updated, on_delete=self._on_job_event)
 
-    def _job_seen(self, job: Object) -> None:
+    def _on_job_event(self, job: Object) -> None:
         owner = owner_of(job, "CronJob", self._objects)
         if owner is not None:
             self.enqueue(owner)
@@ -83,18 +89,18 @@ class CronJobController(ObjectController):
             if is_finished(job):
                 continue
             if SCHEDULED_AT in (job["metadata"].get("annotations") or {}):
-                kept.append(reference_to(job))  # created by us; the status was not written
+                kept.append(reference_to(job))  # this controller created it, but the status write was lost
             else:
                 message = f"Saw a job that the controller did not create or forgot: {job['metadata']['name']}"
                 self._recorder.event(cron_job, "Warning", "UnexpectedJob", message)
-        _set(status, "active", kept)
+        _set_or_remove(status, "active", kept)
         done = [job["status"]["completionTime"] for job in jobs if find_true(job, "Complete")]
         latest = max([*done, status.get("lastSuccessfulTime") or ""])
-        _set(status, "lastSuccessfulTime", latest)
+        _set_or_remove(status, "lastSuccessfulTime", latest)
 
     async def _clean_up(self, cron_job: Object, jobs: Objects) -> Objects:
-        """Deletes finished Jobs beyond the history limits. Returns the others."""
-        gone = set()
+        """Deletes finished Jobs beyond the history limits. Returns the remaining Jobs."""
+        deleted = set()
         for type, field, default in (
             ("Complete", "successfulJobsHistoryLimit", 3),
             ("Failed", "failedJobsHistoryLimit", 1),
@@ -103,11 +109,11 @@ class CronJobController(ObjectController):
             finished.sort(key=lambda job: (job["status"].get("startTime") or "", job["metadata"]["name"]))
             for job in finished[: max(len(finished) - cron_job["spec"].get(field, default), 0)]:
                 await self._delete(cron_job, job)
-                gone.add(job["metadata"]["uid"])
-        return [job for job in jobs if job["metadata"]["uid"] not in gone]
+                deleted.add(job["metadata"]["uid"])
+        return [job for job in jobs if job["metadata"]["uid"] not in deleted]
 
     async def _run_due(self, cron_job: Object, jobs: Objects) -> float | None:
-        """Creates the Job that is due. Returns the seconds until the next time; None if there is no next time."""
+        """Creates the Job that is due. Returns the seconds until the next scheduled time, or None if there is none."""
         spec, status = cron_job["spec"], cron_job["status"]
         now_s = self._clock.now_s()
         try:
@@ -121,10 +127,10 @@ class CronJobController(ObjectController):
         due_s = self._find_due(cron_job, schedule, now_s)
         next_s = schedule.next_after(now_s)
         if next_s is None:
-            # upstream's message for a schedule that never fires
-            why = "time difference between two schedules is less than 1 second"
+            # This is upstream's message for a schedule that never fires.
+            detail = "time difference between two schedules is less than 1 second"
             self._recorder.event(
-                cron_job, "Warning", "InvalidSchedule", f"invalid schedule: {spec['schedule']} : {why}"
+                cron_job, "Warning", "InvalidSchedule", f"invalid schedule: {spec['schedule']} : {detail}"
             )
         wait_s = None if next_s is None else next_s - now_s
         if due_s is None:
@@ -147,12 +153,12 @@ class CronJobController(ObjectController):
             for job in jobs:
                 if job["metadata"]["uid"] in running:
                     await self._delete(cron_job, job)
-            _set(status, "active", [])
+            _set_or_remove(status, "active", [])
         await self._create(cron_job, name, due_s)
         return wait_s
 
     def _find_due(self, cron_job: Object, schedule: Schedule, now_s: float) -> float | None:
-        """The latest scheduled time since the last Job was created, or since the CronJob was; None if there was none."""
+        """Returns the latest scheduled time since the last run or the CronJob's creation, or None."""
         status, spec = cron_job["status"], cron_job["spec"]
         earliest_s = parse_time(status.get("lastScheduleTime") or cron_job["metadata"]["creationTimestamp"])
         if spec.get("startingDeadlineSeconds") is not None:
@@ -164,9 +170,9 @@ class CronJobController(ObjectController):
         while following is not None and following <= now_s:
             due_s, missed = following, missed + 1
             if missed == MAX_COUNTED:
-                # Too many to count one by one: continue near the present.
-                pace_s = max((due_s - earliest_s) / missed, 60.0)
-                due_s = max(due_s, now_s - 2 * pace_s)
+                # There are too many missed times to count, so skip ahead to near the present.
+                interval_s = max((due_s - earliest_s) / missed, 60.0)
+                due_s = max(due_s, now_s - 2 * interval_s)
             following = schedule.next_after(due_s)
         if missed > MANY_MISSED:
             message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew"
@@ -214,18 +220,18 @@ def build_job(cron_job: Object, name: str, due_s: float) -> Object:
     metadata = template.get("metadata") or {}
     zone = cron_job["spec"].get("timeZone")
     when = datetime.fromtimestamp(due_s, ZoneInfo(zone) if zone else UTC).isoformat().replace("+00:00", "Z")
-    made: Object = {
+    job_metadata: Object = {
         "name": name,
         "namespace": cron_job["metadata"]["namespace"],
         "annotations": {**(metadata.get("annotations") or {}), SCHEDULED_AT: when},
         "ownerReferences": [controller_reference(cron_job)],
     }
     if metadata.get("labels"):
-        made["labels"] = dict(metadata["labels"])
-    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": made, "spec": copy.deepcopy(template["spec"])}
+        job_metadata["labels"] = dict(metadata["labels"])
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": job_metadata, "spec": copy.deepcopy(template["spec"])}
 
 
-def _set(status: Object, name: str, value: object) -> None:
+def _set_or_remove(status: Object, name: str, value: object) -> None:
     if value:
         status[name] = value
     else:

@@ -30,7 +30,7 @@ _TOLERATED_ON_HOST_NETWORK = ("node.kubernetes.io/network-unavailable", "NoSched
 
 
 def build_pod(owner: Object, node: str, hash_value: str) -> Object:
-    """The pod for one node. The scheduler binds it: its affinity names only this node."""
+    """Builds the daemon pod for one node. The scheduler binds it, guided by a node affinity for only this node."""
     pod = pod_from_template(owner["spec"]["template"], owner)
     metadata, spec = pod["metadata"], pod["spec"]
     labels = metadata.setdefault("labels", {})
@@ -39,9 +39,9 @@ def build_pod(owner: Object, node: str, hash_value: str) -> Object:
         labels[POD_GENERATION] = generation
     labels[REVISION_LABEL] = hash_value
     affinity = spec.setdefault("affinity", {})
-    where = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
     affinity.setdefault("nodeAffinity", {})["requiredDuringSchedulingIgnoredDuringExecution"] = {
-        "nodeSelectorTerms": [where]
+        "nodeSelectorTerms": [term]
     }
     spec["tolerations"] = _tolerations(spec)
     return pod
@@ -58,7 +58,7 @@ def _tolerations(spec: Object) -> Objects:
 
 
 def node_of(pod: Object) -> str:
-    """The node that the pod runs on, or is to run on; "" if none."""
+    """Returns the node that the pod is bound to or that its affinity targets, or "" if there is none."""
     spec = pod.get("spec") or {}
     if spec.get("nodeName"):
         return str(spec["nodeName"])
@@ -79,7 +79,7 @@ class NodeEligibility(NamedTuple):
 
 
 def node_eligibility(owner: Object, node: Object) -> NodeEligibility:
-    """Whether the node should have a pod. On a node that only gained a NoSchedule taint, an existing pod stays."""
+    """Returns whether the node should have a pod. An existing pod stays if the node only gained a NoSchedule taint."""
     spec = owner["spec"]["template"].get("spec") or {}
     name = node["metadata"]["name"]
     is_chosen = spec.get("nodeName") in (None, "", name)
@@ -100,7 +100,7 @@ def is_updated(owner: Object, pod: Object, hash_value: str) -> bool:
 
 
 def limits(owner: Object, desired: int) -> tuple[int, int]:
-    """(maxSurge, maxUnavailable) in pods, both rounded up; never both 0."""
+    """Returns (maxSurge, maxUnavailable) in pods. Both are rounded up, and they are never both 0."""
     rolling = (owner["spec"].get("updateStrategy") or {}).get("rollingUpdate") or {}
     surge = scaled(rolling.get("maxSurge", 0), desired, math.ceil)
     unavailable = scaled(rolling.get("maxUnavailable", 1), desired, math.ceil)
@@ -113,14 +113,14 @@ def allows_surge(owner: Object) -> bool:
 
 
 class DaemonPodPair(NamedTuple):
-    """The pods of one node that are not being deleted: at most one of the new template and one of an old one."""
+    """The non-terminating pods of one node: at most one of the new template and one of an old template."""
 
     new: Object | None
     old: Object | None
 
 
 def find_pair(owner: Object, pods: Objects, hash_value: str) -> DaemonPodPair | None:
-    """Sorts a node's pods into new and old. Returns None if there are two of either."""
+    """Splits a node's pods into new and old. Returns None if there are two of either."""
     alive = [pod for pod in pods if not is_deleting(pod)]
     new = [pod for pod in alive if is_updated(owner, pod, hash_value)]
     old = [pod for pod in alive if not is_updated(owner, pod, hash_value)]
@@ -132,16 +132,16 @@ def find_pair(owner: Object, pods: Objects, hash_value: str) -> DaemonPodPair | 
 def plan_update(
     owner: Object, by_node: Mapping[str, Objects], hash_value: str, desired: int, is_available: Callable[[Object], bool]
 ) -> tuple[Objects, list[str]]:
-    """Returns (old pods to delete now, nodes that get a second pod now).
+    """Plans one rolling update step. Returns the old pods to delete, and the nodes that get a surge pod.
 
-    Without surge: deletes all old pods that are unavailable, and available ones within maxUnavailable.
-    With surge: starts second pods within maxSurge, and deletes an old pod once the new one is available.
+    Without surge, it deletes all old pods that are unavailable, and available ones within maxUnavailable. With surge,
+    it starts new pods within maxSurge, and deletes an old pod once the new one is available.
     """
     max_surge, max_unavailable = limits(owner, desired)
     pairs = {node: find_pair(owner, pods, hash_value) for node, pods in by_node.items()}
     if max_surge:
         return _plan_surge(pairs, max_surge, is_available)
-    unavailable, free, candidates = 0, [], []
+    unavailable, replaceable, candidates = 0, [], []
     for pair in pairs.values():
         if pair is None or (pair.new is None) == (pair.old is None):
             unavailable += 1  # `_manage` creates or deletes pods there first
@@ -149,17 +149,17 @@ def plan_update(
             unavailable += not is_available(pair.new)
         elif pair.old is not None and not is_available(pair.old):
             unavailable += 1
-            free.append(pair.old)
+            replaceable.append(pair.old)
         elif pair.old is not None:
             candidates.append(pair.old)
-    return free + candidates[: max(max_unavailable - unavailable, 0)], []
+    return replaceable + candidates[: max(max_unavailable - unavailable, 0)], []
 
 
 def _plan_surge(
     pairs: Mapping[str, DaemonPodPair | None], max_surge: int, is_available: Callable[[Object], bool]
 ) -> tuple[Objects, list[str]]:
     surging = 0
-    free: list[str] = []
+    replaceable: list[str] = []
     candidates: list[str] = []
     to_delete: Objects = []
     for node, pair in pairs.items():
@@ -168,9 +168,9 @@ def _plan_surge(
         elif pair.old is None:
             continue
         elif pair.new is None:
-            (candidates if is_available(pair.old) else free).append(node)
+            (candidates if is_available(pair.old) else replaceable).append(node)
         elif is_available(pair.new):
             to_delete.append(pair.old)
         else:
             surging += 1
-    return to_delete, free + candidates[: max(max_surge - surging, 0)]
+    return to_delete, replaceable + candidates[: max(max_surge - surging, 0)]

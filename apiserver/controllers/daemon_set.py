@@ -1,8 +1,9 @@
 """The DaemonSet controller: runs one pod on every eligible node, and replaces the pods when the template changes.
 
-One reconcile: adopt and release pods; find the revision of the template; create a pod on each node that lacks one; delete pods
-that failed, are duplicates or may not be on their node; with RollingUpdate, replace old pods within maxUnavailable or maxSurge;
-write the status. daemon_pods.py decides which pods belong where.
+A reconcile adopts and releases pods, and finds the revision of the template. It creates a pod on each node that lacks
+one, and deletes pods that failed, are duplicates or are on an ineligible node. With RollingUpdate, it replaces old pods
+within maxUnavailable or maxSurge. It then writes the status. daemon_pods.py decides which nodes are eligible.
+
 Upstream: pkg/controller/daemon.
 """
 
@@ -29,8 +30,7 @@ from apiserver.objects.meta import label_selector_of
 from kvcluster.timing.clock import backoff_s
 
 INITIAL_BACKOFF_S, MAX_BACKOFF_S = 1.0, 900.0
-"""The backoff before a failed daemon pod is replaced. It doubles per failure, and resets after 30 minutes without one.
-"""
+"""The backoff before a failed daemon pod is replaced. It doubles per failure, and resets after 30 minutes."""
 
 
 class DaemonSetController(PodOwnerController):
@@ -43,7 +43,7 @@ class DaemonSetController(PodOwnerController):
         super().__init__(context)
         self._nodes = context.informers.informer("nodes")
         self._revisions = context.informers.informer(revisions.REVISIONS)
-        # (uid of the DaemonSet, node) → (when a pod failed there, how long to wait)
+        # The time of the last failure and the failure count, by (DaemonSet UID, node name).
         self._failed: dict[tuple[str, str], tuple[float, int]] = {}
         index_orphans(self._revisions)
         self._nodes.add_handler(on_add=self._node_changed, on_update=self._node_updated, on_delete=self._node_changed)
@@ -55,15 +55,15 @@ class DaemonSetController(PodOwnerController):
 
     def _owner_deleted(self, owner: Object) -> None:
         super()._owner_deleted(owner)
-        for known in [known for known in self._failed if known[0] == owner["metadata"]["uid"]]:
-            del self._failed[known]
+        for backoff_key in [backoff_key for backoff_key in self._failed if backoff_key[0] == owner["metadata"]["uid"]]:
+            del self._failed[backoff_key]
 
     def _node_changed(self, node: Object) -> None:
         for owner in self._owners.list():
             self.enqueue(owner)
 
     def _node_updated(self, old: Object, node: Object) -> None:
-        """Ignores heartbeats: only labels and taints decide where pods belong. A cordoned node has a taint too."""
+        """Handles changes of labels and taints, and ignores heartbeats. Cordoning a node also adds a taint."""
         same_labels = old["metadata"].get("labels") == node["metadata"].get("labels")
         if same_labels and (old.get("spec") or {}).get("taints") == (node.get("spec") or {}).get("taints"):
             return
@@ -118,31 +118,35 @@ class DaemonSetController(PodOwnerController):
         now_s: float,
     ) -> None:
         """Creates and deletes daemon pods. `by_node` has the pods of each node, oldest first."""
-        needing: list[str] = []
+        nodes_needing_pods: list[str] = []
         to_delete: Objects = []
         for node, eligibility in eligibilities.items():
             missing, surplus = self._check_node(key, owner, node, eligibility, by_node.get(node, []), hash_value)
-            needing += missing
+            nodes_needing_pods += missing
             to_delete += surplus
         for node, found in by_node.items():
             if node not in eligibilities:
-                # The node is gone. Its pods are deleted by the pod garbage collector, except those that never reached it.
+                # The node is gone. PodGC deletes its bound pods, so only the unbound ones are deleted here.
                 to_delete += [pod for pod in found if not pod["spec"].get("nodeName") and not is_deleting(pod)]
-        if not needing and not to_delete and (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete":
+        if (
+            not nodes_needing_pods
+            and not to_delete
+            and (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete"
+        ):
             wanted = {node: by_node.get(node, []) for node, eligibility in eligibilities.items() if eligibility.run}
-            to_delete, needing = plan_update(
+            to_delete, nodes_needing_pods = plan_update(
                 owner, wanted, hash_value, len(wanted), lambda pod: _is_available(owner, pod, now_s)
             )
-        needing, to_delete = needing[:BURST], to_delete[:BURST]
-        if not needing and not to_delete:
+        nodes_needing_pods, to_delete = nodes_needing_pods[:BURST], to_delete[:BURST]
+        if not nodes_needing_pods and not to_delete:
             return
-        create = [build_pod(owner, node, hash_value) for node in needing]
+        create = [build_pod(owner, node, hash_value) for node in nodes_needing_pods]
         await self._control.change(key, owner, create=create, delete=to_delete)
 
     def _check_node(
         self, key: str, owner: Object, node: str, eligibility: NodeEligibility, pods: Objects, hash_value: str
     ) -> tuple[list[str], Objects]:
-        """Returns ([node] if a pod is missing there, the pods to delete) for one node. pods: oldest first."""
+        """Returns ([node] if it lacks a pod, the pods to delete) for one node. `pods` is sorted oldest first."""
         alive = [pod for pod in pods if not is_deleting(pod)]
         if not eligibility.stay:
             return [], alive
@@ -171,17 +175,17 @@ class DaemonSetController(PodOwnerController):
         return ([node] if not running and not to_delete and eligibility.run else []), to_delete + new[1:] + old[1:]
 
     def _may_replace(self, key: str, owner: Object, node: str) -> bool:
-        """Whether the backoff for replacing a failed pod on this node has expired."""
+        """Returns whether the backoff for replacing a failed pod on this node has expired."""
         now_s = self._clock.monotonic_s()
-        known = (owner["metadata"]["uid"], node)
-        since_s, failures = self._failed.get(known, (now_s, 0))
+        backoff_key = (owner["metadata"]["uid"], node)
+        since_s, failures = self._failed.get(backoff_key, (now_s, 0))
         if now_s - since_s > 2 * MAX_BACKOFF_S:
-            failures = 0  # the last ones were long ago
-        left_s = since_s + backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) - now_s
-        if left_s > 0:
-            self.queue.add_after(key, left_s)
+            failures = 0  # the backoff has been reset
+        remaining_s = since_s + backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) - now_s
+        if remaining_s > 0:
+            self.queue.add_after(key, remaining_s)
             return False
-        self._failed[known] = (now_s, failures + 1)
+        self._failed[backoff_key] = (now_s, failures + 1)
         return True
 
     # ------------------------------------------------------------------------------------------------ status

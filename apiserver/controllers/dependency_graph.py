@@ -1,7 +1,7 @@
 """The garbage collector's dependency graph, built from the owner references of all objects.
 
-Informers watch every resource that can be listed, watched and deleted; only its metadata, unless another controller watches whole
-objects. They index objects by the uids of their owners, and one table here maps each uid to its object.
+Informers watch every resource that can be listed, watched and deleted. They are metadata-only, unless another
+controller watches whole objects. They index objects by owner UID, and a table here maps each UID to its object.
 
 Upstream: pkg/controller/garbagecollector/graph_builder.go.
 """
@@ -30,14 +30,14 @@ log = logging.getLogger(__name__)
 
 FOREGROUND = "foregroundDeletion"
 SYNC_S = 30.0
-"""How long to wait for the first list of new resources. One that cannot be listed must not stop the others."""
+"""The timeout for the initial sync of new resources, so that one that cannot be listed does not block the rest."""
 CRDS = ("apiextensions.k8s.io", "customresourcedefinitions")
 IGNORED = {("", "events"), ("events.k8s.io", "events")}
-"""There are many events, they are short-lived and have no owners. Kubernetes ignores the same resources."""
+"""The ignored resources, as upstream. Events are numerous, short-lived and have no owners."""
 
 
 class ObjectLocation(NamedTuple):
-    """An object's resource, and its key there."""
+    """An object's resource and its cache key."""
 
     resource: ServedResource
     key: str
@@ -66,14 +66,14 @@ class DependencyGraph:
         self._locations: dict[str, ObjectLocation] = {}
         self._synced = asyncio.Event()
 
-    # ---- reading ----
+    # ---- queries ----
 
     @property
     def is_watching(self) -> bool:
         return bool(self._monitors)
 
     async def synced(self) -> None:
-        """Returns when the objects of all resources are known."""
+        """Waits until the informers of all resources have synced."""
         await self._synced.wait()
 
     def find(self, uid: str) -> Object | None:
@@ -89,7 +89,7 @@ class DependencyGraph:
         return self._locations[uid]
 
     def dependents(self, uid: str) -> list[tuple[ServedResource, Object]]:
-        """The objects that name this owner, each with its resource."""
+        """Returns the objects that reference this owner, each with its resource."""
         found = []
         for _, monitor in self._monitors.values():
             for dependent in monitor.owned_by(uid):
@@ -99,13 +99,13 @@ class DependencyGraph:
         return found
 
     def find_kind(self, api_version: str, kind: str) -> ServedResource | None:
-        """The resource of a kind, or None if it is not served in this version."""
+        """Returns the resource of a kind, or None if it is not served in this version."""
         if not self._discovery.serves(api_version, kind):
             return None
         return self._discovery.find_kind(api_version.rpartition("/")[0], kind)
 
     def is_named(self, owner: Object, reference: Object) -> bool:
-        """Whether a reference with the uid of an existing owner also has its group, kind and name."""
+        """Returns whether a reference with the UID of an existing owner also has its group, kind and name."""
         resource = self.location_of(owner["metadata"]["uid"]).resource
         found = (resource.name.group, resource.kind, owner["metadata"]["name"])
         return found == (reference["apiVersion"].rpartition("/")[0], reference["kind"], reference["name"])
@@ -113,7 +113,10 @@ class DependencyGraph:
     # ---- resources ----
 
     async def discover_resources(self) -> None:
-        """Begins to watch new resources, and forgets removed ones. Raises StatusError, ServerUnreachableError."""
+        """Starts monitors for new resources, and stops those of removed ones.
+
+        Raises StatusError or ServerUnreachableError.
+        """
         self._discovery = discovery = await discover(self._client)
         served = {
             (resource.name.group, resource.name.plural): resource
@@ -123,12 +126,14 @@ class DependencyGraph:
         for key, (resource, monitor) in list(self._monitors.items()):
             known = served.get(key)
             # A group whose discovery failed may still be served. The core group has no name.
-            begins = (f"{key[0]}/",) if key[0] else ("/", "v1:")
-            if known is None and any(text.startswith(begins) for text in discovery.failed):
+            prefixes = (f"{key[0]}/",) if key[0] else ("/", "v1:")
+            if known is None and any(failure.startswith(prefixes) for failure in discovery.failed):
                 continue
             if known is None or known.name != resource.name:
-                self._forget(key, monitor)
-        fresh = [self._watch(key, served[key]) for key in served if key not in self._monitors and key not in IGNORED]
+                self._stop_monitor(key, monitor)
+        fresh = [
+            self._start_monitor(key, served[key]) for key in served if key not in self._monitors and key not in IGNORED
+        ]
         if fresh:
             self._synced.clear()
         try:
@@ -138,7 +143,7 @@ class DependencyGraph:
             log.warning("some resources cannot be listed; dependents among them are not deleted")
         self._synced.set()
 
-    def _watch(self, key: tuple[str, str], resource: ServedResource) -> Informer:
+    def _start_monitor(self, key: tuple[str, str], resource: ServedResource) -> Informer:
         monitor = self._informers.informer(resource.name, metadata_only=True)
         self._monitors[key] = (resource, monitor)
         monitor.add_handler(
@@ -150,14 +155,14 @@ class DependencyGraph:
             monitor.add_handler(on_change=self._on_crd_changed, on_delete=self._on_crd_changed)
         return monitor
 
-    def _forget(self, key: tuple[str, str], monitor: Informer) -> None:
-        """Treats all objects of a resource that is no longer served as deleted."""
+    def _stop_monitor(self, key: tuple[str, str], monitor: Informer) -> None:
+        """Stops watching a resource that is no longer served, and treats all its objects as deleted."""
         del self._monitors[key]
         self._informers.drop(monitor)
         for obj in monitor.store.objects():
             self._on_delete(obj)
 
-    # ---- changes of objects ----
+    # ---- informer events ----
 
     def _on_add(self, resource: ServedResource, obj: Object) -> None:
         self._locations[obj["metadata"]["uid"]] = ObjectLocation(resource, key_of(obj))
@@ -178,7 +183,7 @@ class DependencyGraph:
             blocked = {owner["uid"] for owner in now or () if owner.get("blockOwnerDeletion")}
             for owner in before:
                 if owner.get("blockOwnerDeletion") and owner["uid"] not in blocked:
-                    self._enqueue(owner["uid"])  # it may have been waiting for this one
+                    self._enqueue(owner["uid"])  # the owner may have been waiting for this dependent
 
     def _on_delete(self, obj: Object) -> None:
         uid = obj["metadata"]["uid"]
@@ -191,7 +196,7 @@ class DependencyGraph:
                 self._enqueue(owner["uid"])
 
     def _is_valid_owner(self, reference: Object, namespace: str | None) -> bool:
-        """Whether the owner exists, may own objects of this namespace, and does not wait for its dependents."""
+        """Returns whether the owner exists, may own objects of this namespace, and is not waiting for dependents."""
         owner = self.find(reference["uid"])
         if owner is None or waits_for_dependents(owner) or not self.is_named(owner, reference):
             return False
@@ -199,5 +204,5 @@ class DependencyGraph:
 
 
 def waits_for_dependents(obj: Object) -> bool:
-    """Whether an object is being deleted in the foreground, so after its dependents."""
+    """Returns whether an object is in foreground deletion, and so waits for its dependents."""
     return is_deleting(obj) and FOREGROUND in (obj["metadata"].get("finalizers") or ())

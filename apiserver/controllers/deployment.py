@@ -1,6 +1,6 @@
 """The Deployment controller: keeps one ReplicaSet per template revision, and rolls replicas over to the newest.
 
-One reconcile makes one step and writes the status; the change that it causes leads to the next reconcile:
+Each reconcile takes one step and writes the status. The resulting change triggers the next reconcile:
 
     adopt ReplicaSets ─┬─ Deployment being deleted ──► status only
                        ├─ paused, or spec.replicas changed ──► resize all in proportion ──► status
@@ -9,8 +9,10 @@ One reconcile makes one step and writes the status; the change that it causes le
                                                                 then grow the new one
                           when complete: delete old ReplicaSets beyond revisionHistoryLimit
 
-rollout.py computes the sizes, deployment_status.py the status. Every write fails with a Conflict if the object has changed since
-the informer showed it, and the Deployment is reconciled again. Upstream: pkg/controller/deployment.
+rollout.py computes the sizes, deployment_status.py the status. A write fails with a Conflict if the cached object is
+stale, and the Deployment is then requeued.
+
+Upstream: pkg/controller/deployment.
 """
 
 from __future__ import annotations
@@ -94,7 +96,7 @@ class DeploymentController(ObjectController):
         self._set_changed(replica_set)
 
     def _pod_deleted(self, pod: Object) -> None:
-        """Recreate waits until the last old pod is gone, which the status of a ReplicaSet does not show."""
+        """Enqueues a Recreate Deployment, which waits for its last old pod. ReplicaSet status does not show that."""
         replica_set = owner_of(pod, "ReplicaSet", self._sets)
         owner = owner_of(replica_set, "Deployment", self._objects) if replica_set is not None else None
         if owner is not None and is_recreate(owner):
@@ -128,7 +130,7 @@ class DeploymentController(ObjectController):
         await self._write_status(deployment, status)
         if is_complete(deployment, status):
             await self._clean_up(deployment, old)
-        self._revisit(key, deployment, status, now_s)
+        self._requeue_for_deadline(key, deployment, status, now_s)
 
     async def _roll(self, deployment: Object, new: Object | None, old: Objects, now_s: float) -> tuple[Object, Objects]:
         new = await self._ensure_new(deployment, new, old, now_s)
@@ -152,7 +154,7 @@ class DeploymentController(ObjectController):
         return new, old
 
     def _pods_left(self, replica_set: Object) -> bool:
-        """Whether unfinished pods of the ReplicaSet exist, including those being deleted."""
+        """Returns whether the ReplicaSet has unfinished pods, including terminating ones."""
         pods = self._pods.owned_by(replica_set["metadata"]["uid"])
         return not all(map(is_finished, pods))
 
@@ -175,12 +177,12 @@ class DeploymentController(ObjectController):
         return new
 
     async def _refresh_new(self, deployment: Object, new: Object, revision: str) -> Object:
-        """Updates annotations. After a rollback, an old ReplicaSet gets the highest revision and remembers its former one."""
+        """Updates the annotations. After a rollback, the ReplicaSet gets the highest revision and records its old one."""
         annotations = dict(new["metadata"].get("annotations") or {})
         before = annotations.get(REVISION, "")
         annotations.update(_copied_annotations(deployment))
         if annotation_int(new, REVISION) < int(revision):
-            history = [text for text in annotations.get(REVISION_HISTORY, "").split(",") if text]
+            history = [entry for entry in annotations.get(REVISION_HISTORY, "").split(",") if entry]
             if before and before not in history:
                 history.append(before)
             if history:
@@ -195,10 +197,10 @@ class DeploymentController(ObjectController):
         return await self._client.update(REPLICA_SETS, updated)
 
     async def _create_new(self, deployment: Object, old: Objects, revision: str, now_s: float) -> Object:
-        made = self._build_new(deployment, old, revision)
-        name = made["metadata"]["name"]
+        built = self._build_new(deployment, old, revision)
+        name = built["metadata"]["name"]
         try:
-            new = await self._client.create(REPLICA_SETS, made)
+            new = await self._client.create(REPLICA_SETS, built)
         except StatusError as error:
             if error.reason != "AlreadyExists":
                 message = f'Failed to create new replica set "{name}": {error.message}'
@@ -219,7 +221,7 @@ class DeploymentController(ObjectController):
         selector = deep_copy(spec["selector"])
         selector["matchLabels"] = {**(selector.get("matchLabels") or {}), TEMPLATE_HASH: value}
         template = with_hash(spec["template"], value)
-        made: Object = {
+        built: Object = {
             "apiVersion": "apps/v1",
             "kind": "ReplicaSet",
             "metadata": {
@@ -232,20 +234,20 @@ class DeploymentController(ObjectController):
             "spec": {"replicas": 0, "selector": selector, "template": template},
         }
         if spec.get("minReadySeconds"):
-            made["spec"]["minReadySeconds"] = spec["minReadySeconds"]
-        made["spec"]["replicas"] = next_new_size(deployment, [*old, made], made)
-        return made
+            built["spec"]["minReadySeconds"] = spec["minReadySeconds"]
+        built["spec"]["replicas"] = next_new_size(deployment, [*old, built], built)
+        return built
 
     async def _resolve_collision(self, deployment: Object, name: str) -> Object:
-        """Returns the ReplicaSet of this name if it is the wanted one, which the informer does not show yet.
+        """Returns the ReplicaSet of this name if it is the desired one and the informer cache is just stale.
 
-        Otherwise another template has the same hash: increases status.collisionCount, which changes the hash, and raises
-        StatusError Conflict, so that the Deployment is reconciled again.
+        Otherwise another template has the same hash. The method then increments status.collisionCount, which changes
+        the hash, and raises StatusError Conflict, so that the Deployment is requeued.
         """
-        taken = await self._client.get(REPLICA_SETS, name, deployment["metadata"]["namespace"])
-        is_ours = (controller_of(taken) or {}).get("uid") == deployment["metadata"]["uid"]
-        if is_ours and same_template(taken["spec"]["template"], deployment["spec"]["template"]):
-            return taken
+        existing = await self._client.get(REPLICA_SETS, name, deployment["metadata"]["namespace"])
+        is_owned = (controller_of(existing) or {}).get("uid") == deployment["metadata"]["uid"]
+        if is_owned and same_template(existing["spec"]["template"], deployment["spec"]["template"]):
+            return existing
         deployment["status"]["collisionCount"] = (deployment["status"].get("collisionCount") or 0) + 1
         await self._client.update_status(DEPLOYMENTS, deployment)
         raise StatusError(409, "Conflict", f'the name "{name}" is taken by another ReplicaSet; trying the next hash')
@@ -294,17 +296,17 @@ class DeploymentController(ObjectController):
         if status != stored.get("status") or annotations[0] != annotations[1]:
             await self._client.update_status(DEPLOYMENTS, {**deployment, "status": status})
 
-    def _revisit(self, key: str, deployment: Object, status: Object, now_s: float) -> None:
+    def _requeue_for_deadline(self, key: str, deployment: Object, status: Object, now_s: float) -> None:
         """Requeues the Deployment for its progress deadline, because a stuck rollout causes no events."""
         progressing = find_condition({"status": status}, "Progressing")
-        left_s = deadline_in_s(deployment, progressing, now_s)
-        if left_s != float("inf"):
-            # One second more, because timestamps have whole seconds.
-            self.queue.add_after(key, max(left_s, 0.0) + 1.0)
+        remaining_s = deadline_in_s(deployment, progressing, now_s)
+        if remaining_s != float("inf"):
+            # Add one second, because timestamps have a resolution of one second.
+            self.queue.add_after(key, max(remaining_s, 0.0) + 1.0)
 
 
 def _find_new(deployment: Object, sets: Objects) -> Object | None:
-    """The ReplicaSet of the current template; the oldest if there are several."""
+    """Returns the ReplicaSet of the current template, or the oldest if there are several."""
     template = deployment["spec"]["template"]
     return next((each for each in oldest_first(sets) if same_template(each["spec"]["template"], template)), None)
 

@@ -21,7 +21,7 @@ _PROGRESS = ("updatedReplicas", "readyReplicas", "availableReplicas")
 
 
 def _sum(replica_sets: Objects, field: str) -> int:
-    """The sum of a count in the status of each ReplicaSet."""
+    """Returns the sum of a status field over the ReplicaSets."""
     return sum((replica_set.get("status") or {}).get(field) or 0 for replica_set in replica_sets)
 
 
@@ -49,15 +49,15 @@ def count(deployment: Object, new: Object | None, old: Objects, now_s: float) ->
     status["conditions"] = old_status.get("conditions") or []
     _, max_unavailable = resolve_limits(deployment)
     if available >= desired(deployment) - max_unavailable:
-        verdict = ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
+        condition = ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     else:
-        verdict = ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
-    set_deployment_condition(status, "Available", *verdict, now_s)
+        condition = ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
+    set_deployment_condition(status, "Available", *condition, now_s)
     return status
 
 
 def build_status(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
-    """The new status during and after a rollout."""
+    """Computes the status during and after a rollout."""
     status = count(deployment, new, old, now_s)
     _update_progressing(deployment, new, status, now_s)
     conditions = [each for each in status["conditions"] if each["type"] != "ReplicaFailure"]
@@ -71,25 +71,28 @@ def build_status(deployment: Object, new: Object | None, old: Objects, now_s: fl
 
 
 def set_deployment_condition(
-    status: Object, type: str, value: str, reason: str, message: str, now_s: float, **others: str
+    status: Object, type: str, value: str, reason: str, message: str, now_s: float, **fields: str
 ) -> None:
-    """Sets a condition in the status, in place. `others` are further fields of the condition."""
-    condition = {"type": type, "status": value, "reason": reason, "message": message, **others}
+    """Sets a condition in the status, in place. `fields` are additional fields of the condition."""
+    condition = {"type": type, "status": value, "reason": reason, "message": message, **fields}
     set_condition(status, condition, format_time(now_s), "lastUpdateTime")
 
 
 def note_pause(deployment: Object, now_s: float) -> bool:
-    """Updates the condition Progressing if the Deployment was paused or resumed: a resumed rollout gets a new deadline."""
+    """Updates the condition Progressing if the Deployment was paused or resumed, and returns whether it was.
+
+    A resumed rollout gets a new deadline.
+    """
     reason = (find_condition(deployment, "Progressing") or {}).get("reason")
     is_paused = bool(deployment["spec"].get("paused"))
     if not has_deadline(deployment) or reason == "ProgressDeadlineExceeded":
         return False
     if is_paused == (reason == "DeploymentPaused"):
         return False
-    verdict = (
+    condition = (
         ("DeploymentPaused", "Deployment is paused") if is_paused else ("DeploymentResumed", "Deployment is resumed")
     )
-    set_deployment_condition(deployment.setdefault("status", {}), "Progressing", "Unknown", *verdict, now_s)
+    set_deployment_condition(deployment.setdefault("status", {}), "Progressing", "Unknown", *condition, now_s)
     return True
 
 
@@ -103,7 +106,7 @@ def note_found(deployment: Object, new: Object, now_s: float) -> None:
 
 
 def is_complete(deployment: Object, status: Object) -> bool:
-    """Whether all replicas have the current template and are available, and no old ones are left."""
+    """Returns whether all replicas have the current template and are available, and no old ones are left."""
     replicas = desired(deployment)
     return (
         status.get("updatedReplicas", 0) == replicas
@@ -144,14 +147,15 @@ def _update_progressing(deployment: Object, new: Object | None, status: Object, 
 
 
 def _has_progressed(before: Object, now: Object) -> bool:
-    """Whether there are more updated, ready or available replicas than before, or fewer old ones."""
+    """Returns whether there are more updated, ready or available replicas than before, or fewer old ones."""
     grown = {name: now.get(name, 0) - before.get(name, 0) for name in ("replicas", *_PROGRESS)}
     return grown["replicas"] < grown["updatedReplicas"] or any(grown[name] > 0 for name in _PROGRESS)
 
 
 def deadline_in_s(deployment: Object, progressing: Object | None, now_s: float) -> float:
-    """Seconds until the progress deadline. Infinite if there is none, or if the rollout is paused, complete or timed
-    out.
+    """Returns the seconds until the progress deadline.
+
+    The result is infinite if there is no deadline, or if the rollout is paused, complete or timed out.
     """
     settled = ("NewReplicaSetAvailable", "ProgressDeadlineExceeded", "DeploymentPaused")
     if progressing is None or not has_deadline(deployment) or progressing.get("reason") in settled:

@@ -2,7 +2,9 @@
 
 A taint comes from the driver, in a ResourceSlice, or from a DeviceTaintRule. The ResourceClaim tolerates it, not the
 pod. A toleration's time starts when the taint was added. As upstream, only tolerations that name the effect NoExecute
-count here, although others are enough to allocate a tainted device. Upstream: pkg/controller/devicetainteviction.
+count here, although allocation accepts other matching tolerations too.
+
+Upstream: pkg/controller/devicetainteviction.
 """
 
 from __future__ import annotations
@@ -30,13 +32,13 @@ from apiserver.objects.placement import (
 SLICES = "resource.k8s.io/v1/resourceslices"
 RULES = "resource.k8s.io/v1/devicetaintrules"
 STATUS_S = 10.0
-"""The shortest time between two reports in the status of a DeviceTaintRule."""
+"""The minimum interval between status updates of a DeviceTaintRule, in seconds."""
 _IN_PROGRESS = "EvictionInProgress"
 _POOL = "device-pool"
 
 
 class DeviceTaintEvictionController(PodEviction):
-    """Keys are pods (NAMESPACE/NAME) and DeviceTaintRules (NAME)."""
+    """Evicts the pods of tainted devices. Queue keys are pods (NAMESPACE/NAME) and DeviceTaintRules (NAME)."""
 
     component = "device-taint-eviction-controller"
     event_reason = "DeviceTaintManagerEviction"
@@ -47,58 +49,60 @@ class DeviceTaintEvictionController(PodEviction):
         self._claims = context.informers.informer(CLAIMS)
         self._slices = context.informers.informer(SLICES)
         self._rules = context.informers.informer(RULES)
-        self._evicted: Counter[str] = Counter()  # pods by the uid of the rule
+        self._evicted: Counter[str] = Counter()  # the number of evicted pods, by rule UID
         self._claims.store.add_index(_POOL, lambda claim: {_pool(device) for device in claim_devices(claim)})
         self._slices.store.add_index(_POOL, lambda found: (_pool_of(found),))
-        self._pods.add_handler(on_add=self._pod_seen, on_update=self._pod_updated)
+        self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated)
         self._claims.add_handler(
-            on_add=self._enqueue_users, on_update=self._claim_updated, on_delete=self._enqueue_users
+            on_add=self._enqueue_consumers, on_update=self._claim_updated, on_delete=self._enqueue_consumers
         )
-        self._slices.add_handler(on_add=self._slice_seen, on_update=self._slice_seen, on_delete=self._slice_seen)
-        self._rules.add_handler(on_add=self._rule_seen, on_update=self._rule_updated, on_delete=self._rule_gone)
+        self._slices.add_handler(
+            on_add=self._on_slice_event, on_update=self._on_slice_event, on_delete=self._on_slice_event
+        )
+        self._rules.add_handler(on_add=self._on_rule_event, on_update=self._rule_updated, on_delete=self._rule_deleted)
 
     # ---- events that may change a pod's eviction time
 
-    def _pod_seen(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: Object) -> None:
         if node_name_of(pod) and claim_names(pod):
             self.enqueue(pod)
 
     def _pod_updated(self, old: Object, pod: Object) -> None:
         if uses_claims(pod) and (node_name_of(old) != node_name_of(pod) or claim_names(old) != claim_names(pod)):
-            self._pod_seen(pod)
+            self._on_pod_event(pod)
 
     def _claim_updated(self, old: Object, claim: Object) -> None:
         if old.get("status") != claim.get("status"):
-            self._enqueue_users(old)
-            self._enqueue_users(claim)
+            self._enqueue_consumers(old)
+            self._enqueue_consumers(claim)
 
-    def _enqueue_users(self, claim: Object) -> None:
-        for key in _users(claim):
+    def _enqueue_consumers(self, claim: Object) -> None:
+        for key in _consumers(claim):
             self.queue.add(key)
 
-    def _slice_seen(self, *changed: Object) -> None:
+    def _on_slice_event(self, *changed: Object) -> None:
         pool = _pool_of(changed[0])
         devices = chain.from_iterable(
             _devices(found) for found in (*changed, *self._slices.store.by_index(_POOL, pool))
         )
         if any(_is_evicting(taint) for device in devices for taint in device.get("taints") or ()):
             for claim in self._claims.store.by_index(_POOL, pool):
-                self._enqueue_users(claim)
+                self._enqueue_consumers(claim)
 
-    def _rule_seen(self, rule: Object) -> None:
+    def _on_rule_event(self, rule: Object) -> None:
         self.enqueue(rule)
         if _is_evicting(rule["spec"]["taint"]):
             for claim in self._claims.list():
-                self._enqueue_users(claim)
+                self._enqueue_consumers(claim)
 
     def _rule_updated(self, old: Object, rule: Object) -> None:
         if old["spec"] != rule["spec"]:
-            self._rule_seen(old)
-            self._rule_seen(rule)
+            self._on_rule_event(old)
+            self._on_rule_event(rule)
 
-    def _rule_gone(self, rule: Object) -> None:
+    def _rule_deleted(self, rule: Object) -> None:
         self._evicted.pop(rule["metadata"]["uid"], None)
-        self._rule_seen(rule)
+        self._on_rule_event(rule)
 
     # ---- pods
 
@@ -106,20 +110,20 @@ class DeviceTaintEvictionController(PodEviction):
         if split_key(key)[0]:
             await super().reconcile(key)
         elif (rule := self._rules.get(key)) is not None:
-            await self._report(rule)
+            await self._update_rule_status(rule)
 
-    def _left_s(self, pod: Object, waited_s: float) -> float | None:
+    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
         evictions = list(self._eviction_times(pod, self._evicting_rules()))
-        self._report_later(evictions)
+        self._requeue_rules(evictions)
         return min(evict_s for evict_s, _ in evictions) - self._clock.now_s() if evictions else None
 
     async def _evict(self, pod: Object) -> None:
         evictions = list(self._eviction_times(pod, self._evicting_rules()))
         await super()._evict(pod)
         self._evicted.update({rule["metadata"]["uid"] for _, rule in evictions if rule is not None})
-        self._report_later(evictions)
+        self._requeue_rules(evictions)
 
-    def _report_later(self, evictions: list[tuple[float, Object | None]]) -> None:
+    def _requeue_rules(self, evictions: list[tuple[float, Object | None]]) -> None:
         for _, rule in evictions:
             if rule is not None:
                 self.queue.add_after(key_of(rule), STATUS_S)
@@ -155,20 +159,20 @@ class DeviceTaintEvictionController(PodEviction):
                 yield {**rule["spec"]["taint"], "effect": NO_EXECUTE}, rule
 
     def _published(self, pool: str) -> Iterator[Object]:
-        """The devices of a pool, without those of slices that the driver has replaced."""
+        """Returns the devices in the newest generation of a pool's ResourceSlices."""
         slices = self._slices.store.by_index(_POOL, pool)
         newest = max((found["spec"]["pool"]["generation"] for found in slices), default=0)
         return chain.from_iterable(_devices(found) for found in slices if found["spec"]["pool"]["generation"] == newest)
 
     # ---- the status of DeviceTaintRules
 
-    async def _report(self, rule: Object) -> None:
+    async def _update_rule_status(self, rule: Object) -> None:
         metadata, now_s = rule["metadata"], self._clock.now_s()
         old = find_condition(rule, _IN_PROGRESS) or {}
         if old.get("observedGeneration") == metadata["generation"]:
-            left_s = parse_time(old["lastTransitionTime"]) + STATUS_S - now_s
-            if left_s > 0:
-                self.queue.add_after(key_of(rule), left_s)
+            remaining_s = parse_time(old["lastTransitionTime"]) + STATUS_S - now_s
+            if remaining_s > 0:
+                self.queue.add_after(key_of(rule), remaining_s)
                 return
         status, reason, message = self._describe_rule(rule)
         evicted = self._evicted[metadata["uid"]]
@@ -194,7 +198,7 @@ class DeviceTaintEvictionController(PodEviction):
             await self._client.apply(RULES, applied, field_manager=self.component, force=True, subresource="status")
 
     def _describe_rule(self, rule: Object) -> tuple[str, str, str]:
-        """Status, reason and message of the condition."""
+        """Returns the status, reason and message of the rule's condition EvictionInProgress."""
         effect = rule["spec"]["taint"]["effect"]
         if effect not in (NO_EXECUTE, "None"):
             return "False", "OtherEffect", "Eviction only happens for the NoExecute effect."
@@ -206,16 +210,16 @@ class DeviceTaintEvictionController(PodEviction):
                 return "True", "PodsPendingEviction", f"{_count(len(pods), 'pod')} {need} to be evicted in {where}."
             return "False", "Completed" if self._evicted[rule["metadata"]["uid"]] else "NotStarted", ""
         published, allocated = self._count_devices(rule)
-        text = (
+        message = (
             f"{_count(published, 'published device')} selected. {_count(allocated, 'allocated device')} selected. "
             f"{_count(len(pods), 'pod')} would be evicted in {where} if the effect was NoExecute. "
             "This information will not be updated again. Recreate the DeviceTaintRule to trigger an update."
         )
-        return "False", "NoEffect", text
+        return "False", "NoEffect", message
 
     def _pods_to_evict(self, rule: Object) -> Iterator[str]:
-        """The keys of the pods that are not deleted yet."""
-        for key in dict.fromkeys(chain.from_iterable(map(_users, self._claims.list()))):
+        """Yields the keys of the pods that the rule evicts and that are not yet being deleted."""
+        for key in dict.fromkeys(chain.from_iterable(map(_consumers, self._claims.list()))):
             pod = self._pods.store.find(key)
             if (
                 pod is not None
@@ -225,7 +229,7 @@ class DeviceTaintEvictionController(PodEviction):
                 yield key
 
     def _count_devices(self, rule: Object) -> tuple[int, int]:
-        """How many published and how many allocated devices the rule selects."""
+        """Returns the numbers of published and of allocated devices that the rule selects."""
         pools = {_pool_of(found): found["spec"] for found in self._slices.list()}
         published = sum(
             rule_selects(rule, spec["driver"], spec["pool"]["name"], device["name"])
@@ -236,8 +240,8 @@ class DeviceTaintEvictionController(PodEviction):
         return published, sum(rule_selects(rule, each["driver"], each["pool"], each["device"]) for each in allocated)
 
 
-def _users(claim: Object) -> Iterator[str]:
-    """The keys of the pods that an allocated claim is reserved for."""
+def _consumers(claim: Object) -> Iterator[str]:
+    """Yields the keys of the pods that an allocated ResourceClaim is reserved for."""
     if claim_devices(claim):
         for user in claim["status"].get("reservedFor") or ():
             if user["resource"] == PODS and not user.get("apiGroup"):
@@ -262,7 +266,7 @@ def _is_evicting(taint: Object) -> bool:
 
 
 def _tolerated_s(tolerations: Iterable[Object], taint: Object) -> float | None:
-    """Seconds for which the taint is tolerated after it was added, or None for no limit."""
+    """Returns the seconds for which the taint is tolerated after it was added, or None for no limit."""
     times = [
         toleration.get("tolerationSeconds")
         for toleration in tolerations
@@ -272,5 +276,5 @@ def _tolerated_s(tolerations: Iterable[Object], taint: Object) -> float | None:
     return min(limits, default=0.0) if len(limits) == len(times) else None
 
 
-def _count(number: int, what: str) -> str:
-    return f"{number} {what}" if number == 1 else f"{number} {what}s"
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

@@ -7,6 +7,7 @@
 
 The API server lowers disruptionsAllowed with each eviction and adds the pod to status.disruptedPods. The entry is removed when
 the pod is being deleted, or after DISRUPTED_S if that did not happen.
+
 Upstream: pkg/controller/disruption.
 """
 
@@ -38,7 +39,7 @@ from apiserver.objects.meta import (
     set_condition,
 )
 
-BUDGETS = "policy/v1/poddisruptionbudgets"
+PDBS = "policy/v1/poddisruptionbudgets"
 PODS = "pods"
 DISRUPTED_S = 120.0
 
@@ -56,7 +57,7 @@ _UNMANAGED = (
 
 
 class DisruptionController(ObjectController):
-    resource = BUDGETS
+    resource = PDBS
     workers = 1
 
     def __init__(self, context: ControllerContext) -> None:
@@ -66,14 +67,14 @@ class DisruptionController(ObjectController):
         self._deployments = context.informers.informer(_DEPLOYMENTS)
         self._plurals: dict[tuple[str, str], str] = {}  # by group and kind
         self._recorder = context.recorder("controllermanager")
-        watch_members(self._pods, self._objects, self._pod_seen)
+        watch_members(self._pods, self._objects, self._on_pod_event)
         owner_updated = if_changed(
-            lambda owner: (owner["spec"].get("replicas"), controller_of(owner)), self._owner_seen
+            lambda owner: (owner["spec"].get("replicas"), controller_of(owner)), self._on_owner_event
         )
         for informer in (*self._owners.values(), self._deployments):
-            informer.add_handler(on_add=self._owner_seen, on_update=owner_updated)
+            informer.add_handler(on_add=self._on_owner_event, on_update=owner_updated)
 
-    def _pod_seen(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: Object) -> None:
         metadata = pod["metadata"]
         pdbs = [b for b in self._objects.list(metadata["namespace"]) if _selector(b).matches(metadata.get("labels"))]
         for pdb in pdbs:
@@ -84,7 +85,7 @@ class DisruptionController(ObjectController):
             message = f'{name} matches multiple PodDisruptionBudgets.  Chose "{chosen}" arbitrarily.'
             self._recorder.event(pod, "Warning", "MultiplePodDisruptionBudgets", message)
 
-    def _owner_seen(self, owner: Object) -> None:
+    def _on_owner_event(self, owner: Object) -> None:
         for pdb in self._objects.list(owner["metadata"]["namespace"]):
             self.enqueue(pdb)
 
@@ -96,7 +97,7 @@ class DisruptionController(ObjectController):
         if not pods:
             self._recorder.event(pdb, "Normal", "NoPods", "No matching pods found")
         try:
-            expected, desired = await self._expect(pdb, pods)
+            expected, desired = await self._expected_counts(pdb, pods)
         except StatusError as error:
             message = f"Failed to calculate the number of expected pods: {error.message}"
             self._recorder.event(pdb, "Warning", "CalculateExpectedPodCountFailed", message)
@@ -119,24 +120,24 @@ class DisruptionController(ObjectController):
         await self._write(pdb, status)
         self.reconcile_after(key, recheck_s)
 
-    async def _expect(self, pdb: Object, pods: Objects) -> tuple[int, int]:
+    async def _expected_counts(self, pdb: Object, pods: Objects) -> tuple[int, int]:
         """Returns (expectedPods, desiredHealthy). Raises StatusError if the scale of the pods' controllers cannot be read."""
         spec = pdb["spec"]
-        least, most = spec.get("minAvailable"), spec.get("maxUnavailable")
-        if (most is not None or isinstance(least, str)) and not all(map(controller_of, pods)):
+        min_available, max_unavailable = spec.get("minAvailable"), spec.get("maxUnavailable")
+        if (max_unavailable is not None or isinstance(min_available, str)) and not all(map(controller_of, pods)):
             self._recorder.event(
                 pdb, "Warning", "UnmanagedPods", _UNMANAGED.format(go_label_selector(spec.get("selector")))
             )
-        if most is not None:
+        if max_unavailable is not None:
             expected = await self._expected_scale(pods)
-            return expected, max(expected - scaled(most, expected, math.ceil), 0)
-        if isinstance(least, str):
+            return expected, max(expected - scaled(max_unavailable, expected, math.ceil), 0)
+        if isinstance(min_available, str):
             expected = await self._expected_scale(pods)
-            return expected, scaled(least, expected, math.ceil)
-        return len(pods), int(least or 0)
+            return expected, scaled(min_available, expected, math.ceil)
+        return len(pods), int(min_available or 0)
 
     async def _expected_scale(self, pods: Objects) -> int:
-        """The sum of the replicas in the specs of the pods' controllers."""
+        """Returns the sum of the desired replicas of the pods' controllers."""
         sizes: dict[str, int] = {}
         for pod in pods:
             reference = controller_of(pod)
@@ -149,7 +150,7 @@ class DisruptionController(ObjectController):
         return sum(sizes.values())
 
     async def _scale_of(self, reference: Object, pod: Object) -> tuple[str, int]:
-        """(uid, replicas) of the pod's controller, or of the Deployment that controls it."""
+        """Returns (UID, replicas) of the pod's controller, or of the Deployment that controls that controller."""
         group = str(reference["apiVersion"]).rpartition("/")[0]
         informer = self._owners.get((group, reference["kind"]))
         if informer is None:
@@ -179,20 +180,20 @@ class DisruptionController(ObjectController):
         return int((found.get("spec") or {}).get("replicas") or 0)
 
     def _disrupted(self, pdb: Object, pods: Objects, now_s: float) -> tuple[dict[str, str], float | None]:
-        """Returns status.disruptedPods without old entries, and the seconds until the next entry becomes too old."""
+        """Returns status.disruptedPods without expired entries, and the seconds until the next entry expires."""
         kept: dict[str, str] = {}
         waits: list[float] = []
         alive = {pod["metadata"]["name"]: pod for pod in pods if not is_deleting(pod)}
         for name, since in ((pdb.get("status") or {}).get("disruptedPods") or {}).items():
             if name not in alive:
                 continue
-            left_s = parse_time(since) + DISRUPTED_S - now_s
-            if left_s < 0:
+            remaining_s = parse_time(since) + DISRUPTED_S - now_s
+            if remaining_s < 0:
                 message = f"Pod {name} was expected to be deleted by PDB {pdb['metadata']['name']} but it wasn't"
                 self._recorder.event(alive[name], "Warning", "NotDeleted", message)
                 continue
             kept[name] = since
-            waits.append(left_s)
+            waits.append(remaining_s)
         return kept, (min(waits) + 1.0 if waits else None)
 
     async def _write(self, pdb: Object, status: Object, failure: str = "") -> None:
@@ -205,10 +206,10 @@ class DisruptionController(ObjectController):
         status = {**status, "conditions": before.get("conditions") or []}
         set_condition(status, {**condition, "observedGeneration": generation}, format_time(self._clock.now_s()))
         if status != before:
-            await self._update_status(BUDGETS, pdb, status)
+            await self._update_status(PDBS, pdb, status)
 
 
 def _selector(pdb: Object) -> LabelSelector:
-    """In policy/v1 a missing selector matches no pod, an empty one every pod."""
+    """Returns the PDB's selector. In policy/v1, a missing selector matches no pod, and an empty one every pod."""
     selector = pdb["spec"].get("selector")
     return NOTHING if selector is None else label_selector_of(selector)

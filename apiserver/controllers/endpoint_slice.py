@@ -1,10 +1,11 @@
 """The EndpointSlice controller: publishes the pod addresses of each Service with a selector, in slices of up to 100.
 
-Pods are grouped by the port numbers that they serve (a named target port may differ between pods), and each group is split in
-the order of names. A group keeps its slices when others come and go. Slices are deleted with their Service, through owner
-references.
-Hints tell proxies which clients an endpoint should serve (spec.trafficDistribution of the Service, or zone_hints.py).
-Not implemented: dual stack. Upstream: pkg/controller/endpointslice, staging endpointslice/trafficdist.
+Pods are grouped by the port numbers that they serve (a named target port may differ between pods), and each group is
+split in name order. A group keeps its slices when other groups are added or removed. Slices are deleted with their
+Service, through owner references. Topology hints, from the Service's spec.trafficDistribution or from zone_hints.py,
+indicate which clients an endpoint should serve. Dual stack is not implemented.
+
+Upstream: pkg/controller/endpointslice and k8s.io/endpointslice/trafficdist.
 """
 
 from __future__ import annotations
@@ -39,11 +40,11 @@ HEADLESS = "service.kubernetes.io/headless"
 
 MAX_ENDPOINTS = 100
 ENDPOINTS_SHARE = 0.2
-"""Pod changes are batched for only this fraction of the usual period, because traffic depends on them."""
+"""The fraction of the usual batch period that applies to pod changes. It is small because traffic depends on them."""
 
 
 class EndpointSliceController(Controller):
-    """Keys are Services."""
+    """Maintains the EndpointSlices of Services. Queue keys are Services."""
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
@@ -71,26 +72,26 @@ class EndpointSliceController(Controller):
         self._zone_hints.add(service, built)
         await replace_slices(self._client, self._slices, MANAGER, service, built, changed)
         if len(served) < len(backends):
-            raise self._report_lost(service, [backend for backend in backends if not self._has_node(backend)])
+            raise self._report_missing_nodes(service, [backend for backend in backends if not self._has_node(backend)])
 
     def _has_node(self, backend: Backend) -> bool:
-        """Whether the pod's node exists. Otherwise the pod gets no traffic, and is deleted later."""
+        """Returns whether the pod's node exists. Otherwise the pod gets no traffic, and is deleted later."""
         return self._nodes.get(backend.pod["spec"].get("nodeName") or "") is not None
 
-    def _report_lost(self, service: Object, lost: list[Backend]) -> StatusError:
+    def _report_missing_nodes(self, service: Object, lost: list[Backend]) -> StatusError:
         """Records an Event, and returns the error that retries the Service: a node may appear after its pods."""
-        whose = f"Service {service['metadata']['namespace']}/{service['metadata']['name']}"
+        service_ref = f"Service {service['metadata']['namespace']}/{service['metadata']['name']}"
         skipped = [
-            f"skipping Pod {pod['metadata']['name']} for {whose}: Node {pod['spec'].get('nodeName') or ''} Not Found"
+            f"skipping Pod {pod['metadata']['name']} for {service_ref}: Node {pod['spec'].get('nodeName') or ''} Not Found"
             for pod in (backend.pod for backend in lost)
         ]
         reason = skipped[0] if len(skipped) == 1 else f"[{', '.join(skipped)}]"
-        message = f"Error updating Endpoint Slices for {whose}: {reason}"
+        message = f"Error updating Endpoint Slices for {service_ref}: {reason}"
         self._recorder.event(service, "Warning", "FailedToUpdateEndpointSlices", message)
         return StatusError(404, "NotFound", reason)
 
     def _build(self, service: Object, backends: list[Backend]) -> Objects:
-        """Returns at least one slice: an empty one tells readers that there are no endpoints."""
+        """Builds at least one slice. An empty slice indicates that there are no endpoints."""
         groups: dict[tuple[BackendPort, ...], list[Backend]] = {}
         for backend in backends:
             groups.setdefault(backend.ports, []).append(backend)
@@ -143,7 +144,7 @@ def _build_hints(distribution: str, endpoint: Object) -> Object:
 
 
 def watch_slices(slices: Informer, manager: str, queue: WorkQueue[str]) -> None:
-    """Queues the Service of each slice of this manager that is changed or deleted."""
+    """Registers handlers that enqueue the Service of each changed or deleted slice of this manager."""
 
     def changed(endpoint_slice: Object) -> None:
         labels = endpoint_slice["metadata"].get("labels") or {}
@@ -161,10 +162,10 @@ async def replace_slices(
     wanted: Objects,
     trigger_time: dict[str, str] = {},  # noqa: B006 - never changed
 ) -> None:
-    """Creates, updates and deletes slices, so that this manager's slices of the owner are those of `wanted`.
+    """Creates, updates and deletes slices, so that this manager's slices of the owner match `wanted`.
 
-    wanted: without names. A slice is kept for the same ports, or changed if it would be deleted while another one is created.
-    trigger_time: see TriggerTimes.
+    The slices in `wanted` have no names. An existing slice is kept for the same ports, or else reused instead of being
+    deleted while another is created. `trigger_time` is the annotation from `TriggerTimes`.
     """
     owned = slices.owned_by(owner["metadata"]["uid"])
     found = [each for each in owned if (each["metadata"].get("labels") or {}).get(MANAGED_BY) == manager]
@@ -221,7 +222,7 @@ async def _write(client: Client, current: Object | None, built: Object, trigger_
 
 
 def watch_pods(pods: Informer, services: Informer, queue: WorkQueue[str]) -> None:
-    """Queues the Services that a changed pod matches, or matched before."""
+    """Registers handlers that enqueue the Services that a changed pod matches, or matched before."""
 
     def changed(pod: Object) -> None:
         for service in services_of(pod, services):

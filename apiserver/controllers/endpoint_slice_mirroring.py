@@ -1,7 +1,9 @@
 """The EndpointSlice mirroring controller: mirrors custom Endpoints to EndpointSlices, which proxies read.
 
 Users write Endpoints for Services without a selector, such as a database outside the cluster. There is one slice for each address
-family and each list of ports. Upstream: pkg/controller/endpointslicemirroring.
+family and each list of ports.
+
+Upstream: pkg/controller/endpointslicemirroring.
 """
 
 from __future__ import annotations
@@ -17,14 +19,14 @@ from apiserver.controllers.rollout import template_hash
 MANAGER = "endpointslicemirroring-controller.k8s.io"
 SKIP = "endpointslice.kubernetes.io/skip-mirror"
 LEADER = "control-plane.alpha.kubernetes.io/leader"
-"""Marks Endpoints that serve as a legacy leader election lock. These are not mirrored."""
+"""The annotation of Endpoints that serve as a legacy leader election lock. These are not mirrored."""
 NOT_COPIED = ("endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration")
 MAX_ADDRESSES = 1000
-"""How many addresses of a subset are copied. If there are more, an event says so."""
+"""The maximum number of mirrored addresses per subset. An Event reports any excess."""
 
 
 class EndpointSliceMirroringController(ObjectController):
-    """Endpoints have the names of their Services. Slices are deleted with their owner."""
+    """Mirrors Endpoints, which have the names of their Services. Slices are deleted with their owner."""
 
     resource = ENDPOINTS
 
@@ -46,21 +48,21 @@ class EndpointSliceMirroringController(ObjectController):
 
     def _build(self, endpoints: Object) -> Objects:
         groups: dict[str, Object] = {}
-        left_out = 0
+        skipped = 0
         for subset in endpoints.get("subsets") or ():
             ports = [{**port, "name": port.get("name") or ""} for port in subset.get("ports") or ()]
-            ready, others = subset.get("addresses") or [], subset.get("notReadyAddresses") or []
-            found = [_endpoint(each, is_ready=place < len(ready)) for place, each in enumerate([*ready, *others])]
-            left_out += len(found[MAX_ADDRESSES:])
+            ready, not_ready = subset.get("addresses") or [], subset.get("notReadyAddresses") or []
+            found = [_endpoint(each, is_ready=index < len(ready)) for index, each in enumerate([*ready, *not_ready])]
+            skipped += len(found[MAX_ADDRESSES:])
             for endpoint in found[:MAX_ADDRESSES]:
                 family = "IPv6" if ":" in endpoint["addresses"][0] else "IPv4"
                 key = template_hash({"family": family, "ports": ports})
                 group = groups.setdefault(key, {"addressType": family, "ports": ports, "endpoints": []})
                 group["endpoints"].append(endpoint)
-        if left_out:
+        if skipped:
             limit = f"A max of {MAX_ADDRESSES} addresses can be mirrored to EndpointSlices per Endpoints subset."
-            text = f"{limit} {left_out} addresses were skipped"
-            self._recorder.event(endpoints, "Warning", "TooManyAddressesToMirror", text)
+            message = f"{limit} {skipped} addresses were skipped"
+            self._recorder.event(endpoints, "Warning", "TooManyAddressesToMirror", message)
         return [{"metadata": _metadata(endpoints), **group} for group in groups.values()]
 
 
@@ -71,7 +73,7 @@ def _is_mirrored(endpoints: Object) -> bool:
 
 def _metadata(endpoints: Object) -> Object:
     metadata = endpoints["metadata"]
-    annotations = {key: text for key, text in (metadata.get("annotations") or {}).items() if key not in NOT_COPIED}
+    annotations = {key: value for key, value in (metadata.get("annotations") or {}).items() if key not in NOT_COPIED}
     return {
         "labels": {**(metadata.get("labels") or {}), SERVICE_NAME: metadata["name"], MANAGED_BY: MANAGER},
         **({"annotations": annotations} if annotations else {}),
@@ -80,5 +82,5 @@ def _metadata(endpoints: Object) -> Object:
 
 
 def _endpoint(address: Object, *, is_ready: bool) -> Object:
-    others = {field: address[field] for field in ("hostname", "nodeName", "targetRef") if address.get(field)}
-    return {"addresses": [address["ip"]], "conditions": {"ready": is_ready}, **others}
+    optional = {field: address[field] for field in ("hostname", "nodeName", "targetRef") if address.get(field)}
+    return {"addresses": [address["ip"]], "conditions": {"ready": is_ready}, **optional}

@@ -1,8 +1,9 @@
 """The Endpoints controller: maintains the deprecated predecessor of EndpointSlices, with one object per Service.
 
-Pods that are being deleted are left out, and pods that have none of the Service's ports. A named port may have another number in
-each pod: each subset has the ports that exactly its pods have. If there are more than MAX_ADDRESSES, the others are left out, and
-an annotation says so.
+It omits terminating pods, and pods that have none of the Service's ports. A named port may have a different number in
+each pod, so each subset has the ports that exactly its pods have. Addresses beyond MAX_ADDRESSES are truncated, and the
+annotation OVER_CAPACITY is set.
+
 Upstream: pkg/controller/endpoint.
 """
 
@@ -34,7 +35,7 @@ MAX_ADDRESSES = 1000
 
 
 class EndpointsController(Controller):
-    """Keys are Services; their Endpoints have the same names."""
+    """Maintains the Endpoints of Services. Queue keys are Services, whose Endpoints have the same names."""
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
@@ -68,7 +69,7 @@ class EndpointsController(Controller):
             updated = copy.deepcopy(current)
             updated["metadata"]["labels"] = built["metadata"]["labels"]
             before = current["metadata"].get("annotations") or {}
-            annotations = {name: text for name, text in before.items() if name != OVER_CAPACITY}
+            annotations = {name: value for name, value in before.items() if name != OVER_CAPACITY}
             annotations |= built["metadata"].get("annotations") or {}
             if annotations != before:
                 updated["metadata"]["annotations"] = annotations
@@ -84,29 +85,29 @@ def _build(service: Object, backends: list[Backend]) -> Object:
     labels = {**(metadata.get("labels") or {}), MANAGED_BY: MANAGER}
     if is_headless(service["spec"]):
         labels[HEADLESS] = ""
-    shown = [backend for backend in backends if backend.ready or not backend.terminating]
+    included = [backend for backend in backends if backend.ready or not backend.terminating]
     if service["spec"].get("ports"):
-        shown = [backend for backend in shown if backend.ports]
-    made: Object = {"name": metadata["name"], "namespace": metadata["namespace"], "labels": labels}
-    if len(shown) > MAX_ADDRESSES:
-        made["annotations"] = {OVER_CAPACITY: "truncated"}
-        shown = sorted(shown, key=lambda backend: not backend.ready)[:MAX_ADDRESSES]
+        included = [backend for backend in included if backend.ports]
+    new_metadata: Object = {"name": metadata["name"], "namespace": metadata["namespace"], "labels": labels}
+    if len(included) > MAX_ADDRESSES:
+        new_metadata["annotations"] = {OVER_CAPACITY: "truncated"}
+        included = sorted(included, key=lambda backend: not backend.ready)[:MAX_ADDRESSES]
     return {
         "apiVersion": "v1",
         "kind": "Endpoints",
-        "metadata": made,
-        "subsets": [_subset(service, ports, group) for ports, group in _group(shown)],
+        "metadata": new_metadata,
+        "subsets": [_subset(service, ports, group) for ports, group in _group(included)],
     }
 
 
 def _group(backends: list[Backend]) -> list[tuple[list[BackendPort], list[Backend]]]:
-    """The ports of the backends, together with the other ports that the same backends have."""
-    having: dict[BackendPort | None, list[Backend]] = {}
+    """Groups the ports that have the same backends. Returns a (ports, backends) pair for each subset."""
+    by_port: dict[BackendPort | None, list[Backend]] = {}
     for backend in backends:
         for port in backend.ports or (None,):
-            having.setdefault(port, []).append(backend)
+            by_port.setdefault(port, []).append(backend)
     groups: dict[tuple[str, ...], tuple[list[BackendPort], list[Backend]]] = {}
-    for port, found in having.items():
+    for port, found in by_port.items():
         ports, _ = groups.setdefault(tuple(backend.pod["metadata"]["uid"] for backend in found), ([], found))
         if port is not None:
             ports.append(port)

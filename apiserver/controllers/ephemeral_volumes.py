@@ -1,6 +1,8 @@
 """The ephemeral volume controller: creates the PVCs of generic ephemeral volumes from the templates in a pod.
 
-The pod owns the PVCs, so they are deleted with it. Upstream: pkg/controller/volume/ephemeral.
+The pod owns the PVCs, so they are deleted with it.
+
+Upstream: pkg/controller/volume/ephemeral.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from apiserver.objects.placement import pvc_name_of
 
 
 class EphemeralVolumeController(Controller):
-    """Keys are pods."""
+    """Creates the PVCs of ephemeral volumes. Queue keys are pods."""
 
     workers = 2
 
@@ -41,9 +43,9 @@ class EphemeralVolumeController(Controller):
             return
         for volume in pod["spec"]["volumes"]:
             if "ephemeral" in volume:
-                await self._provide(pod, volume)
+                await self._ensure_claim(pod, volume)
 
-    async def _provide(self, pod: Object, volume: Object) -> None:
+    async def _ensure_claim(self, pod: Object, volume: Object) -> None:
         """Creates the PVC if it is missing. Raises StatusError while a PVC of this name has another owner."""
         built = _build_claim(pod, volume)
         metadata = built["metadata"]
@@ -51,18 +53,18 @@ class EphemeralVolumeController(Controller):
         if found is None:
             await self._client.create(CLAIMS, built)
         elif (controller_of(found) or {}).get("uid") != metadata["ownerReferences"][0]["uid"]:
-            why = f"PVC {key_of(built)} was not created for pod {key_of(pod)} (pod is not owner)"
-            self._recorder.event(pod, "Warning", "FailedBinding", f"ephemeral volume {volume['name']}: {why}")
+            detail = f"PVC {key_of(built)} was not created for pod {key_of(pod)} (pod is not owner)"
+            self._recorder.event(pod, "Warning", "FailedBinding", f"ephemeral volume {volume['name']}: {detail}")
             raise already_exists("", CLAIMS, metadata["name"])
 
 
 def _build_claim(pod: Object, volume: Object) -> Object:
     metadata, template = pod["metadata"], volume["ephemeral"]["volumeClaimTemplate"]
-    given = template.get("metadata") or {}
-    made = {
+    template_metadata = template.get("metadata") or {}
+    claim_metadata = {
         "name": pvc_name_of(volume, metadata["name"]),
         "namespace": metadata["namespace"],
         "ownerReferences": [controller_reference(pod)],
-        **{field: given[field] for field in ("labels", "annotations") if field in given},
+        **{field: template_metadata[field] for field in ("labels", "annotations") if field in template_metadata},
     }
-    return {"metadata": made, "spec": template["spec"]}
+    return {"metadata": claim_metadata, "spec": template["spec"]}

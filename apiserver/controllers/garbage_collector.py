@@ -4,11 +4,12 @@
     Foreground   the owner keeps the finalizer foregroundDeletion until no dependent with blockOwnerDeletion is left
     Orphan       the owner keeps the finalizer orphan until its dependents no longer refer to it
 
-dependency_graph.py knows which objects own which. Before an owner counts as gone, the server is asked, because an informer may be
-behind. Deletions name uid and resourceVersion, so that an object that has changed meanwhile is not deleted.
+dependency_graph.py tracks ownership. A missing owner is confirmed with the API server, because an informer may be
+stale. Deletions have UID and resourceVersion preconditions, so that an object that has changed meanwhile is kept.
 
-Keys: the uid of an object whose owners or dependents have to be checked; or REDISCOVER, every 30 s and soon after a
-CRD has changed, to watch new resources and forget removed ones.
+A queue key is the UID of an object whose owners or dependents must be checked, or REDISCOVER. That key resyncs the
+watched resources with discovery, every 30 s and soon after a CRD has changed.
+
 Upstream: pkg/controller/garbagecollector.
 """
 
@@ -33,7 +34,7 @@ REDISCOVER_S = 30.0
 REDISCOVER_SOON_S = 0.3
 
 
-class _MisplacedOwnerError(Exception):
+class _InvalidOwnerNamespaceError(Exception):
     """An owner reference crosses namespaces. Retrying does not help."""
 
 
@@ -79,8 +80,8 @@ class GarbageCollector(Controller):
         for reference in obj["metadata"].get("ownerReferences") or ():
             try:
                 owner = await self._owner(reference, location, obj)
-            except _MisplacedOwnerError:
-                self._report_misplaced(location, obj, reference)
+            except _InvalidOwnerNamespaceError:
+                self._report_invalid_namespace(location, obj, reference)
                 return
             if owner is None:
                 dangling.append(reference)
@@ -112,9 +113,9 @@ class GarbageCollector(Controller):
         await self._keep_references(location, obj, references)
 
     async def _owner(self, reference: Object, location: ObjectLocation, obj: Object) -> Object | None:
-        """The owner from an informer, else from the server; None if it does not exist.
+        """Returns the owner from an informer or else from the server, or None if it does not exist.
 
-        Raises _MisplacedOwnerError if a cluster-scoped object names an owner in a namespace.
+        Raises _InvalidOwnerNamespaceError if a cluster-scoped object references a namespaced owner.
         """
         resource = self._graph.find_kind(reference["apiVersion"], reference["kind"])
         if resource is None:
@@ -123,30 +124,30 @@ class GarbageCollector(Controller):
         namespace = obj["metadata"].get("namespace")
         cached = self._graph.find(reference["uid"])
         if cached is not None:
-            where = cached["metadata"].get("namespace")
-            if where and not namespace:
-                raise _MisplacedOwnerError
-            if (not where or where == namespace) and self._graph.is_named(cached, reference):
+            owner_namespace = cached["metadata"].get("namespace")
+            if owner_namespace and not namespace:
+                raise _InvalidOwnerNamespaceError
+            if (not owner_namespace or owner_namespace == namespace) and self._graph.is_named(cached, reference):
                 return cached
-            if where and where != namespace:
-                self._report_misplaced(location, obj, reference)
+            if owner_namespace and owner_namespace != namespace:
+                self._report_invalid_namespace(location, obj, reference)
         if resource.namespaced and not namespace:
-            raise _MisplacedOwnerError
-        where = namespace if resource.namespaced else None
-        owner = await find_object(self._client, resource.name, reference["name"], where)
+            raise _InvalidOwnerNamespaceError
+        owner_namespace = namespace if resource.namespaced else None
+        owner = await find_object(self._client, resource.name, reference["name"], owner_namespace)
         return owner if owner is not None and owner["metadata"]["uid"] == reference["uid"] else None
 
-    def _report_misplaced(self, location: ObjectLocation, obj: Object, reference: Object) -> None:
-        """Records an event: the owner does not exist in the object's namespace."""
+    def _report_invalid_namespace(self, location: ObjectLocation, obj: Object, reference: Object) -> None:
+        """Records an Event that the owner does not exist in the object's namespace."""
         namespace = obj["metadata"].get("namespace") or ""
-        who = f"{reference['apiVersion']}/{reference['kind']}, namespace: {namespace}, name: {reference['name']}"
-        message = f'ownerRef [{who}, uid: {reference["uid"]}] does not exist in namespace "{namespace}"'
-        about = {
+        identity = f"{reference['apiVersion']}/{reference['kind']}, namespace: {namespace}, name: {reference['name']}"
+        message = f'ownerRef [{identity}, uid: {reference["uid"]}] does not exist in namespace "{namespace}"'
+        involved = {
             "apiVersion": location.resource.api_version,
             "kind": location.resource.kind,
             "metadata": obj["metadata"],
         }
-        self._recorder.event(about, "Warning", "OwnerRefInvalidNamespace", message)
+        self._recorder.event(involved, "Warning", "OwnerRefInvalidNamespace", message)
 
     # ------------------------------------------------------------------------------------------------ the policies
 

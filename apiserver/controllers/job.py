@@ -1,12 +1,14 @@
 """The Job controller: runs pods until enough have succeeded or too many have failed.
 
-One reconcile: adopt and release pods; count finished pods; decide whether the Job has failed or succeeded; otherwise create or
-delete pods; write the counts with the uids of finished pods; remove the finalizer from those pods; remove the uids.
+A reconcile adopts and releases pods, and counts the finished ones. Unless the Job has failed or succeeded, it creates
+or deletes pods. It then writes the counts with the UIDs of finished pods, removes the finalizer from those pods, and
+removes the UIDs.
 
 Every pod has the finalizer batch.kubernetes.io/job-tracking, so that it cannot disappear before it is counted.
-status.uncountedTerminatedPods names pods that are counted and still have the finalizer: whichever write fails, each pod is
-counted once. A Job finishes in two steps: FailureTarget or SuccessCriteriaMet stops the pods, and once all are gone, Failed
-or Complete becomes true. See also job_plan.py, job_policies.py and job_status.py.
+status.uncountedTerminatedPods lists pods that are recorded but still have the finalizer, so each pod is counted once
+whichever write fails. A Job finishes in two steps: FailureTarget or SuccessCriteriaMet stops the pods, and once all are
+gone, Failed or Complete becomes true. See also job_plan.py, job_policies.py and job_status.py.
+
 Upstream: pkg/controller/job.
 """
 
@@ -59,7 +61,7 @@ class JobController(PodOwnerController):
         return 10 * batch_period_s(owner["spec"].get("parallelism") or 0)
 
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
-        """A Job whose selector the server has not set selects the pods that it controls."""
+        """Returns the pod predicate. A Job without a selector matches the pods that it controls."""
         if owner["spec"].get("selector"):
             return super().matcher(owner)
         uid = owner["metadata"]["uid"]
@@ -117,7 +119,7 @@ class JobController(PodOwnerController):
         if is_finished(cached):
             for pod in self._pods.owned_by(cached["metadata"]["uid"]):
                 if _is_tracked(pod):
-                    await self._untrack(pod)
+                    await self._remove_finalizer(pod)
             return
         job = copy.deepcopy(cached)
         pods = await claim(self._client, PODS, job, self._pods, self.matcher(job))
@@ -139,7 +141,7 @@ class JobController(PodOwnerController):
                 active = 0
                 await self._control.change(key, job, delete=state.active)
                 state.note_stopped(state.active)
-                state.end(job, counts=target is not None)
+                state.finish_all(job, counts=target is not None)
             elif self._expectations.satisfied(key) and not is_deleting(job):
                 chosen = plan(job, state, now_s)
                 active += await self._apply_plan(key, job, chosen, state)
@@ -156,12 +158,12 @@ class JobController(PodOwnerController):
         self.reconcile_after(key, deadline_s, chosen.wait_s, self._expiry_s(key))
 
     async def _apply_plan(self, key: str, job: Object, chosen: JobPlan, state: JobState) -> int:
-        """Returns by how much the number of active pods changed."""
+        """Creates or deletes the planned pods. Returns the change in the number of active pods."""
         if chosen.delete:
-            # The finalizer goes first, so that pods that the Job itself stops are not counted as failed. A pod that has changed
-            # meanwhile may have finished and must be counted: it is left alone until the next reconcile.
+            # Remove the finalizer first, so that pods that the Job itself stops are not counted as failed. A pod that
+            # has changed meanwhile may have finished and must be counted, so it is skipped until the next reconcile.
             pods = chosen.delete[:BURST]
-            freed = await asyncio.gather(*(self._untrack(pod, unchanged=True) for pod in pods))
+            freed = await asyncio.gather(*(self._remove_finalizer(pod, unchanged=True) for pod in pods))
             to_delete = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
             await self._control.change(key, job, delete=to_delete)
             state.note_stopped(to_delete)
@@ -190,7 +192,7 @@ class JobController(PodOwnerController):
         if state.finished:
             job = await self._write(job, before)
             self._backoffs[job["metadata"]["uid"]] = state.backoff
-            await asyncio.gather(*(self._untrack(pod) for pod in state.finished))
+            await asyncio.gather(*(self._remove_finalizer(pod) for pod in state.finished))
             before = copy.deepcopy(job["status"])
             status = job["status"]
             for name in ("succeeded", "failed"):
@@ -224,9 +226,9 @@ class JobController(PodOwnerController):
                 job = await self._client.get(JOBS, reference["name"], pod["metadata"]["namespace"])
                 if job["metadata"]["uid"] == reference["uid"]:
                     return
-        await self._untrack(pod)
+        await self._remove_finalizer(pod)
 
-    async def _untrack(self, pod: Object, *, unchanged: bool = False) -> bool:
+    async def _remove_finalizer(self, pod: Object, *, unchanged: bool = False) -> bool:
         """Removes the finalizer from a pod. With `unchanged`, only if the pod is as it was read; otherwise returns False."""
         metadata = pod["metadata"]
         identity = {"uid": metadata["uid"], **({"resourceVersion": metadata["resourceVersion"]} if unchanged else {})}
@@ -238,8 +240,8 @@ class JobController(PodOwnerController):
                 raise
             if unchanged:
                 return False
-        shown = self._pods.store.find(key_of(pod))
-        if shown is not None and shown["metadata"]["uid"] == metadata["uid"] and _is_tracked(shown):
+        cached_pod = self._pods.store.find(key_of(pod))
+        if cached_pod is not None and cached_pod["metadata"]["uid"] == metadata["uid"] and _is_tracked(cached_pod):
             self._released.add(metadata["uid"])
         return True
 

@@ -1,7 +1,8 @@
 """The exponential backoff between a Job's pod failures and its next pod.
 
-Failures are recorded, so that deleting failed pods does not shorten the backoff. Upstream:
-pkg/controller/job/backoff_utils.go.
+Failures are recorded, so that deleting failed pods does not shorten the backoff.
+
+Upstream: pkg/controller/job/backoff_utils.go.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from apiserver.client import Object, find_condition, is_deleting
 from apiserver.objects.meta import parse_time
 from kvcluster.timing.clock import backoff_s
 
-FIRST_BACKOFF_S, LAST_BACKOFF_S = 10.0, 600.0
+INITIAL_BACKOFF_S, MAX_BACKOFF_S = 10.0, 600.0
 
 
 class JobBackoff(NamedTuple):
@@ -22,10 +23,10 @@ class JobBackoff(NamedTuple):
     last_s: float = 0.0
 
     def wait_s(self, now_s: float) -> float:
-        """Seconds until the next pod may be created: 10 s after a failure, doubled for each further one."""
+        """Returns the seconds until the next pod may be created: 10 s after a failure, doubled for each further one."""
         if not self.failures:
             return 0.0
-        return self.last_s + backoff_s(self.failures, FIRST_BACKOFF_S, LAST_BACKOFF_S) - now_s
+        return self.last_s + backoff_s(self.failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) - now_s
 
     def after(self, succeeded_s: list[float], failed_s: list[float]) -> JobBackoff:
         """Returns the backoff after more pods have finished at these times."""

@@ -16,14 +16,14 @@ MAX_INDEXES = 1_000_000
 
 
 def index_of(pod: Object) -> int | None:
-    """The pod's completion index; None if it has none or an invalid one."""
+    """Returns the pod's completion index, or None if it is missing or invalid."""
     return _annotated_number(pod, COMPLETION_INDEX)
 
 
-def parse_indexes(text: str, completions: int) -> set[int]:
+def parse_indexes(value: str, completions: int) -> set[int]:
     """Returns the indexes in a string such as "1,3-5" that are below `completions`. Invalid intervals are ignored."""
     found: set[int] = set()
-    for interval in text.split(","):
+    for interval in value.split(","):
         first, dash, last = interval.partition("-")
         start, end = _number(first), _number(last if dash else first)
         if start is not None and end is not None:
@@ -32,24 +32,24 @@ def parse_indexes(text: str, completions: int) -> set[int]:
 
 
 def format_indexes(indexes: Iterable[int]) -> str:
-    """Three or more consecutive numbers become a range, as in Kubernetes: "1,2,4-6"."""
+    """Formats indexes as in "1,2,4-6". As upstream, three or more consecutive numbers become a range."""
     intervals: list[str] = []
     run: list[int] = []
 
-    def close() -> None:
+    def flush() -> None:
         intervals.extend([f"{run[0]}-{run[-1]}"] if len(run) > 2 else map(str, run))
         run.clear()
 
     for index in sorted(indexes):
         if run and index != run[-1] + 1:
-            close()
+            flush()
         run.append(index)
-    close()
+    flush()
     return ",".join(intervals)
 
 
 def failure_count(pod: Object, annotation: str = FAILURE_COUNT) -> int:
-    """How often the pod's index had failed before, from an annotation."""
+    """Returns the number of earlier failures of the pod's index, from an annotation."""
     return _annotated_number(pod, annotation) or 0
 
 
@@ -57,5 +57,5 @@ def _annotated_number(pod: Object, annotation: str) -> int | None:
     return _number((pod["metadata"].get("annotations") or {}).get(annotation, ""))
 
 
-def _number(text: str) -> int | None:
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else None
+def _number(value: str) -> int | None:
+    return int(value) if value.isascii() and value.isdigit() and len(value) < 10 else None

@@ -3,6 +3,7 @@
 `count_pods` counts each finished pod once: it is new (with the tracking finalizer, not named in the status), uncounted (named in
 status.uncountedTerminatedPods) or counted. `plan` decides how many pods should run now: at most parallelism, no more than
 completions still need, none while suspended, and after failures only when the backoff is over.
+
 Upstream: pkg/controller/job (job_controller.go manageJob, indexed_job_utils.go).
 """
 
@@ -39,7 +40,7 @@ def is_suspended(job: Object) -> bool:
 
 
 def replaces_only_failed(job: Object) -> bool:
-    """Whether a pod that is being deleted counts as running until it has failed."""
+    """Returns whether a terminating pod counts as running until it has failed."""
     return bool(job["spec"].get("podReplacementPolicy") == "Failed" or job["spec"].get("podFailurePolicy"))
 
 
@@ -54,23 +55,23 @@ def has_failed(job: Object, pod: Object) -> bool:
 
 @dataclass(slots=True)
 class JobState:
-    """The pods of a Job, and how many have succeeded and failed."""
+    """The pods of a Job, and the numbers of succeeded and failed pods."""
 
     pods: Objects
     active: Objects
-    # Pods with the finalizer.
+    # The pods with the tracking finalizer.
     tracked: Objects
     ready: int
     terminating: int
     # The counts for the status.
     counted_succeeded: int = 0
     counted_failed: int = 0
-    # The uids of pods that are added to the counts once their finalizer is removed.
+    # The UIDs of pods that are added to the counts once their finalizer is removed.
     uncounted_succeeded: list[str] = field(default_factory=list)
     uncounted_failed: list[str] = field(default_factory=list)
-    # None unless the Job is Indexed.
+    # The succeeded indexes, or None unless the Job is Indexed.
     succeeded_indexes: set[int] | None = None
-    # None unless the Job has backoffLimitPerIndex.
+    # The failed indexes, or None unless the Job has backoffLimitPerIndex.
     failed_indexes: set[int] | None = None
     # Tracked pods that have finished, except those in last_failed.
     finished: Objects = field(default_factory=list)
@@ -93,8 +94,8 @@ class JobState:
         self.ready -= sum(map(is_ready, pods))
         self.terminating += len(pods)
 
-    def end(self, job: Object, *, counts: bool) -> None:
-        """Marks all tracked pods as finished, because the Job is. With `counts`, pods that still run count as failed."""
+    def finish_all(self, job: Object, *, counts: bool) -> None:
+        """Marks all tracked pods as finished when the Job finishes. With `counts`, running pods count as failed."""
         known = {pod["metadata"]["uid"] for pod in self.finished}
         for pod in self.tracked:
             if pod["metadata"]["uid"] not in known:
@@ -134,12 +135,12 @@ def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
     completions = int(job["spec"].get("completions") or 0)
     indexed = is_indexed(job)
     done = parse_indexes(status.get("completedIndexes") or "", completions)
-    ends_s: dict[bool, list[float]] = {True: [], False: []}  # of newly failed and newly succeeded pods
+    finish_times_s: dict[bool, list[float]] = {True: [], False: []}  # by whether the pod failed
     for pod in state.tracked:
         uid, index = pod["metadata"]["uid"], index_of(pod)
         valid = index is not None and index < completions
         if uid not in known and (valid or not indexed) and (is_finished(pod) or has_failed(job, pod)):
-            ends_s[has_failed(job, pod)].append(finished_s(pod))
+            finish_times_s[has_failed(job, pod)].append(finished_s(pod))
         if (pod.get("status") or {}).get("phase") == "Succeeded" and uid not in state.uncounted_failed:
             state.finished.append(pod)
             if indexed and valid:
@@ -153,7 +154,7 @@ def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
                 state.fail_message = match.message
             if uid not in known and match.action != IGNORE and (valid or not indexed):
                 state.uncounted_failed.append(uid)
-    state.backoff = backoff.after(ends_s[False], ends_s[True])
+    state.backoff = backoff.after(finish_times_s[False], finish_times_s[True])
     if not indexed:
         return
     state.succeeded_indexes = done
@@ -191,7 +192,7 @@ def _keep_last_failed(state: JobState, new: Objects, settled: Collection[int | N
 
 
 def _all_failures(pod: Object) -> int:
-    """How often the pod's index had failed before, with the failures that the podFailurePolicy ignores."""
+    """Returns the number of earlier failures of the pod's index, including those that podFailurePolicy ignores."""
     return failure_count(pod) + failure_count(pod, IGNORED_FAILURE_COUNT)
 
 
@@ -199,7 +200,7 @@ def _all_failures(pod: Object) -> int:
 
 
 class PlannedPod(NamedTuple):
-    """A pod to create: its completion index, how often this index has failed, and how many further failures were ignored."""
+    """A pod to create: its completion index, and the numbers of counted and of ignored failures of that index."""
 
     number: int | None = None
     failures: int | None = None
@@ -221,11 +222,11 @@ def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
         return JobPlan(delete=active)
     parallelism, completions = int(spec.get("parallelism", 1)), spec.get("completions")
     if completions is None:
-        # after the first success, the others run to completion
+        # After the first success, the remaining pods run to completion.
         wanted = len(active) if state.succeeded else parallelism
     else:
-        left = int(completions) - state.succeeded - len(state.failed_indexes or ())
-        wanted = max(min(left, parallelism), 0)
+        remaining = int(completions) - state.succeeded - len(state.failed_indexes or ())
+        wanted = max(min(remaining, parallelism), 0)
     surplus = _surplus(job, state, max(len(active) - wanted, 0))
     if surplus:
         return JobPlan(delete=surplus)
@@ -240,7 +241,7 @@ def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
 
 
 def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> JobPlan:
-    """Starts the lowest free indexes. With backoffLimitPerIndex, each index has its own backoff."""
+    """Plans pods for the lowest free indexes. With backoffLimitPerIndex, each index has its own backoff."""
     spec = job["spec"]
     per_index = spec.get("backoffLimitPerIndex") is not None
     busy = {index_of(pod) for pod in state.active}
@@ -277,14 +278,14 @@ def _restart(job: Object, index: int, last: Object | None) -> PlannedPod:
     return PlannedPod(index, counts + 1, ignored)
 
 
-def _surplus(job: Object, state: JobState, least: int) -> Objects:
+def _surplus(job: Object, state: JobState, min_count: int) -> Objects:
     """Returns the pods to delete.
 
-    For Indexed Jobs, those with an invalid or duplicate index come first, then the others as for any Job. Ties go to
-    the lowest index.
+    For Indexed Jobs, those with an invalid or duplicate index are deleted first. The rest are ranked as for any Job,
+    with ties broken by the lowest index.
     """
     if not is_indexed(job):
-        return rank_for_deletion(state.active, of_job=True)[:least]
+        return rank_for_deletion(state.active, of_job=True)[:min_count]
     completions = int(job["spec"]["completions"])
     dead = (state.succeeded_indexes or set()) | (state.failed_indexes or set())
     to_delete: Objects = []
@@ -298,7 +299,7 @@ def _surplus(job: Object, state: JobState, least: int) -> Objects:
             seen.add(index)
             kept.append(pod)
     kept.sort(key=lambda pod: index_of(pod) or 0)
-    return to_delete + rank_for_deletion(kept, of_job=True)[: max(least - len(to_delete), 0)]
+    return to_delete + rank_for_deletion(kept, of_job=True)[: max(min_count - len(to_delete), 0)]
 
 
 def build_pod(job: Object, start: PlannedPod) -> Object:

@@ -19,14 +19,14 @@ COUNT = "Count"
 
 
 class FailurePolicyMatch(NamedTuple):
-    """The effect of a failed pod on its Job. action: FAIL_JOB, FAIL_INDEX, IGNORE or COUNT."""
+    """The effect of a failed pod on its Job. `action` is FAIL_JOB, FAIL_INDEX, IGNORE or COUNT."""
 
     action: str
     message: str = ""
 
 
 def match_failure_policy(job: Object, pod: Object) -> FailurePolicyMatch:
-    """Applies the first matching rule; a failure that no rule matches counts."""
+    """Returns the action of the first matching rule, or COUNT if no rule matches."""
     policy = job["spec"].get("podFailurePolicy")
     if not policy or (pod.get("status") or {}).get("phase") != "Failed":
         return FailurePolicyMatch(COUNT)
@@ -38,7 +38,7 @@ def match_failure_policy(job: Object, pod: Object) -> FailurePolicyMatch:
 
 
 def _match(rule: Object, pod: Object) -> str:
-    """What the rule matched, in Kubernetes' words; "" if it does not match."""
+    """Returns upstream's description of the rule's match, or "" if the rule does not match."""
     codes = rule.get("onExitCodes")
     if codes:
         for status in container_statuses(pod):
@@ -56,7 +56,7 @@ def _match(rule: Object, pod: Object) -> str:
 
 
 def match_success(job: Object, succeeded: Iterable[int]) -> str:
-    """A message such as "Matched rules at index 0"; "" if no rule of successPolicy is met."""
+    """Returns a message such as "Matched rules at index 0", or "" if no rule of successPolicy is met."""
     policy = job["spec"].get("successPolicy")
     if not policy:
         return ""

@@ -4,7 +4,9 @@
     enough succeeded      ─► SuccessCriteriaMet ─► (all pods are gone) ─► Complete, completionTime
     spec.suspend true     ─► Suspended=True, no startTime; false again ─► Suspended=False, new startTime
 
-These functions modify the Job in place. Upstream: pkg/controller/job/job_controller.go.
+These functions modify the Job in place.
+
+Upstream: pkg/controller/job/job_controller.go.
 """
 
 from __future__ import annotations
@@ -16,11 +18,11 @@ from apiserver.controllers.pods import restarts
 from apiserver.objects.meta import format_time, parse_time, set_condition
 
 Event = tuple[str, str, str]
-"""(type, reason, message)"""
+"""An Event to record: (type, reason, message)."""
 
 
 def find_true(job: Object, type: str) -> Object | None:
-    """The condition of this type if its status is "True"."""
+    """Returns the condition of this type if its status is "True", else None."""
     condition = find_condition(job, type)
     return condition if condition is not None and condition.get("status") == "True" else None
 
@@ -29,7 +31,7 @@ def is_finished(job: Object) -> bool:
     return find_true(job, "Complete") is not None or find_true(job, "Failed") is not None
 
 
-def _set(job: Object, type: str, value: str, reason: str, message: str, now_s: float) -> bool:
+def _set_condition(job: Object, type: str, value: str, reason: str, message: str, now_s: float) -> bool:
     """Sets a condition, and returns whether it changed."""
     condition = {"type": type, "status": value, "reason": reason, "message": message}
     return set_condition(job.setdefault("status", {}), condition, format_time(now_s), "lastProbeTime")
@@ -41,20 +43,20 @@ def decide(job: Object, state: JobState, now_s: float) -> None:
         return
     failure = _find_failure(job, state, now_s)
     if failure is not None:
-        _set(job, "FailureTarget", "True", *failure, now_s)
+        _set_condition(job, "FailureTarget", "True", *failure, now_s)
         return
     if state.succeeded_indexes is not None:
         message = match_success(job, state.succeeded_indexes)
         if message:
-            _set(job, "SuccessCriteriaMet", "True", "SuccessPolicy", message, now_s)
+            _set_condition(job, "SuccessCriteriaMet", "True", "SuccessPolicy", message, now_s)
             return
     if _is_complete(job, state):
         message = "Reached expected number of succeeded pods"
-        _set(job, "SuccessCriteriaMet", "True", "CompletionsReached", message, now_s)
+        _set_condition(job, "SuccessCriteriaMet", "True", "CompletionsReached", message, now_s)
 
 
 def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str] | None:
-    """(reason, message) if the Job has failed."""
+    """Returns (reason, message) if the Job has failed, else None."""
     spec = job["spec"]
     if state.fail_message:
         return "PodFailurePolicy", state.fail_message
@@ -65,8 +67,8 @@ def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str]
     if wait_s is not None and wait_s <= 0:
         return "DeadlineExceeded", "Job was active longer than specified deadline"
     if state.failed_indexes:
-        most = spec.get("maxFailedIndexes")
-        if most is not None and len(state.failed_indexes) > most:
+        max_failed = spec.get("maxFailedIndexes")
+        if max_failed is not None and len(state.failed_indexes) > max_failed:
             return "MaxFailedIndexesExceeded", "Job has exceeded the specified maximal number of failed indexes"
         done = len(state.failed_indexes) + len(state.succeeded_indexes or ())
         if done >= spec["completions"]:
@@ -75,7 +77,7 @@ def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str]
 
 
 def _restarts_exceed(job: Object, state: JobState, limit: int) -> bool:
-    """With restartPolicy OnFailure, the restarts of containers count as failures."""
+    """Returns whether container restarts reach the backoff limit. They count only with restartPolicy OnFailure."""
     if (job["spec"]["template"].get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
     pods = [pod for pod in state.pods if (pod.get("status") or {}).get("phase") in ("Running", "Pending")]
@@ -83,7 +85,7 @@ def _restarts_exceed(job: Object, state: JobState, limit: int) -> bool:
 
 
 def seconds_until_deadline(job: Object, now_s: float) -> float | None:
-    """Seconds until activeDeadlineSeconds are over; None without a deadline or while the Job is suspended."""
+    """Returns the seconds until activeDeadlineSeconds expire, or None without a deadline or while suspended."""
     deadline_s, started = job["spec"].get("activeDeadlineSeconds"), (job.get("status") or {}).get("startTime")
     if deadline_s is None or not started or is_suspended(job):
         return None
@@ -101,13 +103,13 @@ def note_suspension(job: Object, now_s: float) -> tuple[str, str] | None:
     """Updates the condition Suspended. Returns (reason, message) of an event if it has changed."""
     status = job.setdefault("status", {})
     if is_suspended(job):
-        if not _set(job, "Suspended", "True", "JobSuspended", "Job suspended", now_s):
+        if not _set_condition(job, "Suspended", "True", "JobSuspended", "Job suspended", now_s):
             return None
         status.pop("startTime", None)
         return "Suspended", "Job suspended"
     if find_true(job, "Suspended") is None:
         return None
-    _set(job, "Suspended", "False", "JobResumed", "Job resumed", now_s)
+    _set_condition(job, "Suspended", "False", "JobResumed", "Job resumed", now_s)
     status["startTime"] = format_time(now_s)
     return "Resumed", "Job resumed"
 
@@ -116,11 +118,11 @@ def enact(job: Object, now_s: float) -> Event | None:
     """Sets Failed or Complete, if that was decided, once all pods are gone. Returns the event to record."""
     target = find_true(job, "FailureTarget")
     if target is not None:
-        _set(job, "Failed", "True", target["reason"], target["message"], now_s)
+        _set_condition(job, "Failed", "True", target["reason"], target["message"], now_s)
         return "Warning", target["reason"], target["message"]
     met = find_true(job, "SuccessCriteriaMet")
     if met is None:
         return None
-    _set(job, "Complete", "True", met["reason"], met["message"], now_s)
+    _set_condition(job, "Complete", "True", met["reason"], met["message"], now_s)
     job["status"]["completionTime"] = format_time(now_s)
     return "Normal", "Completed", "Job completed"

@@ -4,9 +4,11 @@
     PVC requests more ──► the PV is expanded
     PVC deleted ──► PV Released ──► reclaim policy Delete: the directory is removed; Retain: it stays
 
-Local nodes share one host, so a volume can be mounted on any of them. A joined machine gets its own directory, which
+Local nodes share one host, so a volume can be mounted on any of them. An external node gets its own directory, which
 stays there when the volume is deleted. The requested size is not enforced. The controller also creates the default
 StorageClass. Like the provisioners of other clusters, it is not in kube-controller-manager.
+
+Closest counterpart: the local-path-provisioner of kind and k3s.
 """
 
 from __future__ import annotations
@@ -28,8 +30,8 @@ CLASS_NAME = "standard"
 PROVISIONER = "nodes.kvcluster/local-directory"
 RETRY_S = 15.0
 _CLASS_KEY = ""
-_NOWHERE = Path("/simulated")
-_ON_MACHINES = Path("/var/lib/kvcluster/volumes")
+_SIMULATED_DIR = Path("/simulated")
+_EXTERNAL_NODE_DIR = Path("/var/lib/kvcluster/volumes")
 HOSTNAME = "kubernetes.io/hostname"
 
 
@@ -38,7 +40,7 @@ async def _remove_dir(path: str) -> None:
 
 
 class LocalVolumeController(Controller):
-    """Provisions volumes for the default StorageClass. Keys are PVCs (NAMESPACE/NAME) and PVs (NAME).
+    """Provisions volumes for the default StorageClass. Queue keys are PVCs (NAMESPACE/NAME) and PVs (NAME).
 
     Args:
         context: The client, informers and clock.
@@ -79,7 +81,7 @@ class LocalVolumeController(Controller):
             await self._reclaim(key)
 
     async def _add_default_class(self) -> None:
-        """Creates the class, unless there is one of this name."""
+        """Creates the default StorageClass, unless one of this name exists."""
         metadata = {"name": CLASS_NAME, "annotations": {IS_DEFAULT: "true"}}
         storage_class = {
             "metadata": metadata,
@@ -100,22 +102,22 @@ class LocalVolumeController(Controller):
         storage_class = self._classes.get(claim["spec"]["storageClassName"])
         if storage_class is None or _name_for(claim) in self._volumes.store:
             return
-        volume = _build_volume(claim, storage_class, self._directory or _NOWHERE)
+        volume = _build_volume(claim, storage_class, self._directory or _SIMULATED_DIR)
         node = self._nodes.get((claim["metadata"].get("annotations") or {}).get(SELECTED_NODE) or "")
         if node is not None and is_external_node(node):
-            _place_on(volume, node)
+            _pin_to_node(volume, node)
         elif self._directory is not None:
             try:
                 _make_dir(volume)
             except OSError as error:
-                text = f'failed to provision volume with StorageClass "{storage_class["metadata"]["name"]}": {error}'
-                self._recorder.event(claim, "Warning", "ProvisioningFailed", text)
+                message = f'failed to provision volume with StorageClass "{storage_class["metadata"]["name"]}": {error}'
+                self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
                 self.reconcile_after(key, RETRY_S)
                 return
         with ignoring("AlreadyExists"):
             await self._client.create(VOLUMES, volume)
-            text = f"Successfully provisioned volume {volume['metadata']['name']}"
-            self._recorder.event(claim, "Normal", "ProvisioningSucceeded", text)
+            message = f"Successfully provisioned volume {volume['metadata']['name']}"
+            self._recorder.event(claim, "Normal", "ProvisioningSucceeded", message)
 
     async def _expand(self, claim: Object) -> None:
         """Expands a PV to the size that its PVC requests. The binder then updates the PVC's status."""
@@ -137,7 +139,7 @@ class LocalVolumeController(Controller):
             return
         if volume["status"].get("phase") == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
             if self._directory is not None:
-                # Not spec.hostPath: users could write any path there.
+                # Do not use spec.hostPath, because users could write any path there.
                 await self._remove_dir(str(self._directory / name))
             await delete_object(self._client, VOLUMES, volume)
 
@@ -163,12 +165,12 @@ def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Obje
     }
 
 
-def _place_on(volume: Object, node: Object) -> None:
-    """Lets the kubelet of a machine create the directory, which pods of other nodes cannot use."""
+def _pin_to_node(volume: Object, node: Object) -> None:
+    """Pins the volume to an external node, whose kubelet creates the directory."""
     name = volume["metadata"]["name"]
     host = (node["metadata"].get("labels") or {}).get(HOSTNAME, node["metadata"]["name"])
     term = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}
-    volume["spec"]["hostPath"] = {"path": str(_ON_MACHINES / name), "type": "DirectoryOrCreate"}
+    volume["spec"]["hostPath"] = {"path": str(_EXTERNAL_NODE_DIR / name), "type": "DirectoryOrCreate"}
     volume["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
 
 

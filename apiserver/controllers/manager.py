@@ -5,8 +5,10 @@
                               └───── backoff ──────┘
 
 Workers start once every informer has synced; otherwise objects that are not listed yet would count as missing. A
-reconcile that raises is retried with backoff, indefinitely. Conflict and NotFound are common (the informer was behind) and are
-logged at debug level only. Upstream: cmd/kube-controller-manager.
+reconcile that raises is retried with backoff, indefinitely. Conflict and NotFound are common (the informer was stale) and are
+logged at debug level only.
+
+Upstream: cmd/kube-controller-manager.
 """
 
 from __future__ import annotations
@@ -99,14 +101,14 @@ CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
     "persistentvolume-protection-controller": PvProtectionController,
 }
 
-FOR_MACHINES: dict[str, Callable[[ControllerContext], Controller]] = {
+EXTERNAL_NODE_CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
     "bootstrap-signer-controller": BootstrapSigner,
     "token-cleaner-controller": TokenCleaner,
     "node-ipam-controller": NodeIpamController,
     "persistentvolume-attach-detach-controller": AttachDetachController,
 }
-"""The controllers that are needed only if real machines can join the cluster."""
-ON_REQUEST = {SIMULATED_VOLUMES: LocalVolumeController, **FOR_MACHINES}
+"""The controllers that are needed only if external nodes can join the cluster."""
+DISABLED_BY_DEFAULT = {SIMULATED_VOLUMES: LocalVolumeController, **EXTERNAL_NODE_CONTROLLERS}
 """Controllers that run only if they are named: "*" does not include them."""
 
 
@@ -117,18 +119,25 @@ class ControllerManager:
 
     Args:
         client: The connection to the API server.
-        clock: Times delays and backoffs. Defaults to the system clock.
+        clock: The clock for delays and backoffs. Defaults to the system clock.
         names: The controllers, as in kube-controller-manager's `--controllers`: "*" enables the default ones, "-name"
             disables one. A subclass of `Controller` runs in addition.
         root_ca: The CA certificate (PEM) to publish in every namespace.
         signing: Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
         sign_account_token: Returns a token for a service account and the name of a Secret.
         collect_after_s: Seconds until the garbage collector starts to watch every resource.
-        others: Factories of further controllers by name, for those that need more than the context, such as a cloud.
+        others: Factories of additional controllers by name, for those that need more than the context, such as a cloud.
 
     Raises:
         ValueError: A controller name is unknown.
         TypeError: An entry of `names` is neither a string nor a subclass of `Controller`.
+
+    Example:
+
+        manager = ControllerManager(client, names=["deployment-controller", "replicaset-controller"])
+        task = asyncio.create_task(manager.run())
+        ...
+        task.cancel()
     """
 
     def __init__(
@@ -152,7 +161,7 @@ class ControllerManager:
             client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, collect_after_s
         )
         chosen = {**choose_controllers(names), **others}
-        # As in Kubernetes, each controller has the manager's user agent with its own name at the end.
+        # As upstream, each controller's user agent is the manager's, followed by the controller's name.
         agent = client.user_agent
         self.controllers = {
             name: build(context.acting_as(f"{agent}/{name}") if agent else context) for name, build in chosen.items()
@@ -165,7 +174,7 @@ class ControllerManager:
             try:
                 async with asyncio.TaskGroup() as group:
                     for name, controller in self.controllers.items():
-                        work = controller.queue.run(controller.workers, controller.reconcile, partial(_report, name))
+                        work = controller.queue.run(controller.workers, controller.reconcile, partial(_log_error, name))
                         group.create_task(work, name=name)
             finally:
                 for controller in self.controllers.values():
@@ -185,7 +194,7 @@ class ControllerManager:
         return recorder
 
     def is_idle(self) -> bool:
-        """Whether no key waits or is being reconciled; delayed keys may be pending."""
+        """Returns whether no key is queued or being reconciled. Delayed keys may be pending."""
         return all(controller.queue.is_idle() for controller in self.controllers.values())
 
 
@@ -197,7 +206,7 @@ NOT_IMPLEMENTED = frozenset((
     "service-lb-controller", "storageversion-garbage-collector-controller", "storage-version-migrator-controller",
     "ttl-controller", "volumeattributesclass-protection-controller",
 ))  # fmt: skip
-"""Other controllers of kube-controller-manager, which "-name" may turn off."""
+"""The controllers of kube-controller-manager that are not implemented. "-name" is accepted for them."""
 
 
 def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Callable[[ControllerContext], Controller]]:
@@ -223,7 +232,7 @@ def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Cal
                 f"a controller is chosen by its name, or given as a subclass of Controller, not as {name!r}"
             )
         wanted.append(name)
-        is_known = name == "*" or name.removeprefix("-") in (*CONTROLLERS, *ON_REQUEST)
+        is_known = name == "*" or name.removeprefix("-") in (*CONTROLLERS, *DISABLED_BY_DEFAULT)
         if not is_known and not (name.startswith("-") and name[1:] in NOT_IMPLEMENTED):
             raise ValueError(f"{name!r} is not a controller; there are: {', '.join(CONTROLLERS)}")
     chosen = {
@@ -231,11 +240,13 @@ def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Cal
         for name, build in CONTROLLERS.items()
         if name in wanted or ("*" in wanted and f"-{name}" not in wanted)
     }
-    requested = {name: build for name, build in ON_REQUEST.items() if name in wanted and f"-{name}" not in wanted}
+    requested = {
+        name: build for name, build in DISABLED_BY_DEFAULT.items() if name in wanted and f"-{name}" not in wanted
+    }
     return chosen | requested | classes
 
 
-def _report(name: str, key: str, error: Exception) -> None:
+def _log_error(name: str, key: str, error: Exception) -> None:
     if isinstance(error, StatusError) and error.reason in ("AlreadyExists", "Conflict", "NotFound"):
         log.debug("%s %s: %s", name, key, error)
     elif isinstance(error, StatusError | ServerUnreachableError):

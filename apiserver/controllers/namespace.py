@@ -2,7 +2,8 @@
 
 For each namespace with a deletionTimestamp, all objects of every namespaced resource are deleted: pods first, because other
 objects, such as NetworkPolicies, protect them while they run. When nothing is left, the finalizer "kubernetes" is removed through
-/finalize, and the API server removes the namespace. Until then, the namespace's conditions say what is left.
+/finalize, and the API server removes the namespace. Until then, the namespace's conditions report what remains.
+
 Upstream: pkg/controller/namespace/deletion (OrderedNamespaceDeletion).
 """
 
@@ -25,7 +26,7 @@ MAX_RETRY_S = 5.0
 
 
 class _Blockers(NamedTuple):
-    """Why a namespace cannot be removed yet: failed discovery, rejected deletions, remaining objects and their finalizers."""
+    """The obstacles to removing a namespace: failed discovery, rejected deletions, remaining objects, finalizers."""
 
     undiscovered: list[str]
     rejected: list[str]
@@ -55,7 +56,7 @@ class NamespaceController(ObjectController):
         for batch in _in_order(discovery.resources):
             for resource in batch:
                 try:
-                    await self._empty(key, resource, found)
+                    await self._delete_content(key, resource, found)
                 except StatusError as error:
                     found.rejected.append(error.message)
             if found.remaining or found.rejected:
@@ -63,11 +64,11 @@ class NamespaceController(ObjectController):
         if not any(found):
             await self._finalize(key)
             return
-        await self._report(cached, found)
+        await self._update_conditions(cached, found)
         attempts = self._attempts[key] = self._attempts.get(key, 0) + 1
         self.queue.add_after(key, backoff_s(attempts, RETRY_S, MAX_RETRY_S))
 
-    async def _empty(self, namespace: str, resource: ServedResource, found: _Blockers) -> None:
+    async def _delete_content(self, namespace: str, resource: ServedResource, found: _Blockers) -> None:
         """Deletes all objects of one resource, and counts those that are still there afterwards."""
         try:
             if not (await self._client.list(resource.name, namespace, limit=1, metadata_only=True)).get("items"):
@@ -102,7 +103,7 @@ class NamespaceController(ObjectController):
             namespace["spec"]["finalizers"] = [name for name in namespace["spec"]["finalizers"] if name != FINALIZER]
             await self._client.finalize(namespace)
 
-    async def _report(self, cached: Object, found: _Blockers) -> None:
+    async def _update_conditions(self, cached: Object, found: _Blockers) -> None:
         status = {**(cached.get("status") or {}), "phase": "Terminating"}
         now = format_time(self._clock.now_s())
         for type, value, reason, message in _conditions(found):
@@ -120,7 +121,8 @@ def _in_order(resources: Iterable[ServedResource]) -> tuple[list[ServedResource]
     return pods, [r for r in deletable if r not in pods]
 
 
-# The type; the reason and message prefix for a problem; the reason and message without one.
+# Each entry has the condition type, the reason and message prefix for a failure, and the reason and message for
+# success.
 _CONDITIONS = (
     ("NamespaceDeletionDiscoveryFailure", "DiscoveryFailed", "Discovery failed for some groups, ",
      "ResourcesDiscovered", "All resources successfully discovered"),
@@ -138,7 +140,7 @@ _CONDITIONS = (
 def _conditions(found: _Blockers) -> list[tuple[str, str, str, str]]:
     """Returns (type, status, reason, message) of each condition, with upstream's messages and order."""
     failed, rejected = found.undiscovered, found.rejected
-    wrong = (
+    details = (
         f"{len(failed)} failing: {'; '.join(failed)}" if failed else "",
         "",
         f"{len(rejected)} remaining: {', '.join(rejected)}" if rejected else "",
@@ -146,6 +148,6 @@ def _conditions(found: _Blockers) -> list[tuple[str, str, str, str]]:
         ", ".join(f"{name} in {count} resource instances" for name, count in found.finalizers.items()),
     )
     return [
-        (type, "True", bad, f"{begin}{said}") if said else (type, "False", good, text)
-        for said, (type, bad, begin, good, text) in zip(wrong, _CONDITIONS, strict=True)
+        (type, "True", failed_reason, f"{prefix}{detail}") if detail else (type, "False", ok_reason, ok_message)
+        for detail, (type, failed_reason, prefix, ok_reason, ok_message) in zip(details, _CONDITIONS, strict=True)
     ]

@@ -19,7 +19,7 @@ NAME = "kube-root-ca.crt"
 
 
 class RootCaController(ObjectController):
-    """Publishes the CA certificate in a ConfigMap, where pods find it to verify the API server. Keys are namespaces.
+    """Publishes the CA certificate in a ConfigMap, with which pods verify the API server. Queue keys are namespaces.
 
     A changed ConfigMap is restored. Without TLS it has an empty certificate, because pods mount it in any case.
     """
@@ -48,17 +48,21 @@ class RootCaController(ObjectController):
                 await self._client.update(CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
 
     def _build(self, namespace: str) -> Object:
-        about = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters."  # noqa: E501
+        description = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters."  # noqa: E501
         return {
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": {"name": NAME, "namespace": namespace, "annotations": {"kubernetes.io/description": about}},
+            "metadata": {
+                "name": NAME,
+                "namespace": namespace,
+                "annotations": {"kubernetes.io/description": description},
+            },
             "data": dict(self._data),
         }
 
 
 class ServiceAccountController(ObjectController):
-    """Creates the ServiceAccount "default", for pods that name no other. Keys are namespaces."""
+    """Creates the ServiceAccount "default", for pods that name no other. Queue keys are namespaces."""
 
     resource = "namespaces"
 

@@ -1,7 +1,7 @@
-"""The node IPAM controller: allocates `spec.podCIDR` to nodes, which the CNI plugins of real machines need.
+"""The node IPAM controller: allocates `spec.podCIDR` to nodes, which the CNI plugins of external nodes need.
 
 Simulated nodes register with a pod CIDR from the low end of the same range, so this controller allocates from the high end.
-Source of the sizes: the defaults of kube-controller-manager --allocate-node-cidrs.
+The sizes are the defaults of kube-controller-manager --allocate-node-cidrs.
 
 Upstream: pkg/controller/nodeipam.
 """
@@ -19,7 +19,7 @@ RANGE, NODE_BITS = IPv4Network("10.128.0.0/9"), 24
 
 
 class NodeIpamController(Controller):
-    """Allocates pod CIDRs. The queue's keys are node names."""
+    """Allocates pod CIDRs. Queue keys are node names."""
 
     workers = 1
 
@@ -27,7 +27,7 @@ class NodeIpamController(Controller):
         super().__init__(context)
         self._nodes = context.informers.informer(NODES)
         self._nodes.add_handler(on_add=self._added)
-        self._given: dict[str, str] = {}  # by node; the informer may not have them yet
+        self._allocated: dict[str, str] = {}  # by node name; the informer may not have them yet
         self._recorder = context.recorder("cidrAllocator")
 
     def _added(self, node: Object) -> None:
@@ -40,8 +40,10 @@ class NodeIpamController(Controller):
             return
         nodes = self._nodes.store.objects()
         known = {each["metadata"]["name"] for each in nodes}
-        self._given = {name: network for name, network in self._given.items() if name in known}
-        taken = {network for each in nodes for network in each["spec"].get("podCIDRs") or ()} | {*self._given.values()}
+        self._allocated = {name: network for name, network in self._allocated.items() if name in known}
+        taken = {network for each in nodes for network in each["spec"].get("podCIDRs") or ()} | {
+            *self._allocated.values()
+        }
         count = 2 ** (NODE_BITS - RANGE.prefixlen)
         first, size = int(RANGE.network_address), 2 ** (32 - NODE_BITS)
         free = (str(IPv4Network((first + index * size, NODE_BITS))) for index in reversed(range(count)))
@@ -49,6 +51,6 @@ class NodeIpamController(Controller):
         if not network:
             self._recorder.event(node, "Normal", "CIDRNotAvailable", f"Node {key} status is now: CIDRNotAvailable")
             return
-        self._given[key] = network
+        self._allocated[key] = network
         with ignoring("NotFound"):
             await self._client.patch(NODES, key, {"spec": {"podCIDR": network, "podCIDRs": [network]}})

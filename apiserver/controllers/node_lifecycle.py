@@ -4,15 +4,20 @@
                          ▲                                                │
                          └────────────── lease renewed, and the node reports Ready=True
 
-The 50 s are measured here, from when the lease was last seen to change; the times in the lease are from another host's clock.
-Missed heartbeats count only while the controller is healthy. So it gets the lease from the server before it marks a node. If it
-gets the response late, or could not write for as long, it was itself suspended or cut off, and all nodes get a new grace period.
-(In Kubernetes, such a controller loses its leader election and restarts, with the same effect.)
-A node without a lease can report its status instead, with a new lastHeartbeatTime.
-Taints follow the condition Ready: False gives node.kubernetes.io/not-ready, Unknown gives node.kubernetes.io/unreachable, each
-with NoSchedule and, as far as node_zones.py allows, with NoExecute. Other conditions, and spec.unschedulable, give NoSchedule
-taints (_PRESSURES). A new node has time to report for the first time.
-Pods of a node that stopped reporting are set to not ready, so that Services leave them out; taint_eviction.py deletes them.
+The 50 s grace period is measured locally, from the last observed change of the Lease, because the times in the Lease
+come from another host's clock. A node without a Lease can report its status instead, with a new lastHeartbeatTime. A
+new node has a startup grace period for its first report.
+
+Missed heartbeats count only while the controller is healthy, so it reads the Lease from the server before it sets a
+node to Unknown. If the response is late, or writes failed for as long, the controller itself was suspended or
+partitioned, and all nodes get a new grace period. (Upstream, such a controller loses its leader election and restarts,
+with the same effect.)
+
+Taints follow the condition Ready: False gives node.kubernetes.io/not-ready, Unknown gives
+node.kubernetes.io/unreachable, each with NoSchedule and, within the rate limits of node_zones.py, with NoExecute. Other
+conditions, and spec.unschedulable, give NoSchedule taints (_PRESSURES). Pods of a node that stopped reporting are set
+to not ready, which removes them from Services; taint_eviction.py deletes them.
+
 Upstream: pkg/controller/nodelifecycle.
 """
 
@@ -35,9 +40,9 @@ LEASE_NAMESPACE = "kube-node-lease"
 GRACE_S = 50.0
 STARTUP_GRACE_S = 60.0
 LATE_S = 7.0
-"""A check that finishes this many seconds late indicates an outage of the controller, not just a busy host."""
+"""The lateness, in seconds, at which a check indicates an outage of the controller and not just a busy host."""
 BATCH_PERIOD_S = 1.0
-"""Nodes that fail within this many seconds are evaluated together, before any eviction starts."""
+"""The period, in seconds, within which failed nodes are evaluated together before any eviction starts."""
 NOT_READY = "node.kubernetes.io/not-ready"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 UNSCHEDULABLE = "node.kubernetes.io/unschedulable"
@@ -49,12 +54,13 @@ _PRESSURES = {
 }
 _OLD_LABELS = {"beta.kubernetes.io/arch": "kubernetes.io/arch", "beta.kubernetes.io/os": "kubernetes.io/os"}
 TTL = "node.alpha.kubernetes.io/ttl"
-"""For how many seconds kubelets may cache Secrets and ConfigMaps. It is 0, as in small clusters."""
+"""The annotation with the TTL of kubelets' Secret and ConfigMap caches. It is 0, as in small clusters.
+"""
 _MANAGED_TAINTS = (NOT_READY, UNREACHABLE, UNSCHEDULABLE, *_PRESSURES.values())
 
 
 class NodeLifecycleController(Controller):
-    """Keys are nodes."""
+    """Monitors heartbeats and maintains condition taints. Queue keys are node names."""
 
     workers = 8
 
@@ -69,7 +75,7 @@ class NodeLifecycleController(Controller):
         self._marked_s = -inf  # when a node was last set to Unknown
         self._resumed_s = -inf  # when the last outage of the controller ended
         self._zones = Zones()
-        self._unready_s: dict[str, float] = {}  # since when the node is not ready
+        self._unready_s: dict[str, float] = {}  # when each node became unready
         index_by_node(self._pods)
         self._nodes.add_handler(on_add=self._node_added, on_update=self._node_updated, on_delete=self._node_deleted)
         self._leases.add_handler(on_change=self._lease_renewed)
@@ -81,21 +87,21 @@ class NodeLifecycleController(Controller):
             self._grace_s[name] = STARTUP_GRACE_S
             message = f"Node {name} event: Registered Node {name} in Controller"
             self._recorder.event(node, "Normal", "RegisteredNode", message)
-        self._note_readiness(node)
+        self._record_readiness(node)
         self.queue.add(name)
 
-    def _note_readiness(self, node: Object) -> None:
+    def _record_readiness(self, node: Object) -> None:
         """Records the node's readiness, and enqueues the nodes whose eviction rate limit has changed."""
         name = node["metadata"]["name"]
         if is_ready(node):
             self._unready_s.pop(name, None)
         else:
             self._unready_s.setdefault(name, self._clock.monotonic_s())
-        for affected in self._zones.note(name, zone_of(node), is_ready=is_ready(node)):
+        for affected in self._zones.update(name, zone_of(node), is_ready=is_ready(node)):
             self.queue.add(affected)
 
     def _node_updated(self, old: Object, node: Object) -> None:
-        self._note_readiness(node)
+        self._record_readiness(node)
         before, ready = find_condition(old, "Ready") or {}, find_condition(node, "Ready") or {}
         if ready.get("lastHeartbeatTime") != before.get("lastHeartbeatTime") and ready.get("status") != "Unknown":
             self._record_heartbeat(node["metadata"]["name"])
@@ -111,7 +117,7 @@ class NodeLifecycleController(Controller):
         self._heartbeats_s.pop(name, None)
         self._grace_s.pop(name, None)
         self._unready_s.pop(name, None)
-        for affected in self._zones.forget(name):
+        for affected in self._zones.remove(name):
             self.queue.add(affected)
 
     def _record_heartbeat(self, name: str) -> None:
@@ -135,23 +141,23 @@ class NodeLifecycleController(Controller):
         node = self._nodes.get(key)
         if node is None or is_deleting(node):
             return
-        await self._complete(node)
+        await self._add_default_metadata(node)
         ready, now_s = _readiness(node), self._clock.monotonic_s()
         if ready != "Unknown" and self._deadline_s(node) <= now_s:
             await self._confirm_missed_heartbeats(node)
             now_s = self._clock.monotonic_s()
-        left_s = self._deadline_s(node) - now_s
-        if left_s <= 0:
+        remaining_s = self._deadline_s(node) - now_s
+        if remaining_s <= 0:
             await self._mark_unknown(node)
             for pod in pods_on(key, self._pods):
                 await self._mark_not_ready(pod)
             ready = "Unknown"
         else:
-            self.queue.add_after(key, left_s, is_routine=True)
+            self.queue.add_after(key, remaining_s, is_routine=True)
         await self._set_taints(node, ready, now_s)
 
     def _deadline_s(self, node: Object) -> float:
-        """When the node's grace period ends, on the monotonic clock."""
+        """Returns the time at which the node's grace period expires, on the monotonic clock."""
         name = node["metadata"]["name"]
         since_s = self._heartbeats_s.get(name, self._clock.monotonic_s())
         if _readiness(node) != "Unknown":
@@ -167,12 +173,12 @@ class NodeLifecycleController(Controller):
         now_s = self._clock.monotonic_s()
         if now_s - due_s > LATE_S:
             self._resumed_s = now_s
-        seen = self._leases.get(name, LEASE_NAMESPACE) or {}
-        if lease is not None and lease.get("spec") != seen.get("spec") and self._nodes.get(name) is not None:
+        cached = self._leases.get(name, LEASE_NAMESPACE) or {}
+        if lease is not None and lease.get("spec") != cached.get("spec") and self._nodes.get(name) is not None:
             self._record_heartbeat(name)
 
-    async def _complete(self, node: Object) -> None:
-        """Adds metadata that simulated nodes already have, and nodes made by hand lack."""
+    async def _add_default_metadata(self, node: Object) -> None:
+        """Adds the legacy labels and the TTL annotation, which simulated nodes have but manually created nodes lack."""
         metadata, name = node["metadata"], node["metadata"]["name"]
         labels = metadata.get("labels") or {}
         missing = {
@@ -193,8 +199,8 @@ class NodeLifecycleController(Controller):
             reason, message = "NodeStatusUnknown", "Kubelet stopped posting node status."
             if old is None:
                 reason, message = "NodeStatusNeverUpdated", "Kubelet never posted node status."
-            heard = (old or {}).get("lastHeartbeatTime") or node["metadata"].get("creationTimestamp")
-            times = {"lastHeartbeatTime": heard, "lastTransitionTime": now}
+            last_heartbeat = (old or {}).get("lastHeartbeatTime") or node["metadata"].get("creationTimestamp")
+            times = {"lastHeartbeatTime": last_heartbeat, "lastTransitionTime": now}
             conditions.append({"type": type, "status": "Unknown", "reason": reason, "message": message, **times})
         if conditions:
             name = node["metadata"]["name"]
@@ -213,9 +219,9 @@ class NodeLifecycleController(Controller):
             )
 
     def _may_evict(self, node: Object, now_s: float) -> bool:
-        """Whether an unready node may get its NoExecute taint now. If it is rate-limited, it is requeued."""
+        """Returns whether an unready node may get its NoExecute taint now. If it is rate-limited, it is requeued."""
         name, taints = node["metadata"]["name"], (node.get("spec") or {}).get("taints") or ()
-        if self._zones.is_lost:
+        if self._zones.is_fully_disrupted:
             return False
         if any(taint["effect"] == "NoExecute" and taint["key"] in (NOT_READY, UNREACHABLE) for taint in taints):
             return True
@@ -226,7 +232,7 @@ class NodeLifecycleController(Controller):
         return wait_s == 0
 
     async def _set_taints(self, node: Object, ready: str, now_s: float) -> None:
-        """Replaces the taints that this controller manages, and keeps the others. ready: the status of the condition, or ""."""
+        """Replaces the taints that this controller manages. `ready` is the status of the condition Ready, or ""."""
         current: Objects = (node.get("spec") or {}).get("taints") or []
         kept = [taint for taint in current if taint["key"] not in _MANAGED_TAINTS]
         wanted = [(key, "NoSchedule") for key in _pressures(node)]
@@ -250,12 +256,12 @@ class NodeLifecycleController(Controller):
 
 
 def _readiness(node: Object) -> str:
-    """The status of the condition Ready, or "" if the node has none."""
+    """Returns the status of the condition Ready, or "" if the node has none."""
     return str((find_condition(node, "Ready") or {}).get("status", ""))
 
 
 def _pressures(node: Object) -> list[str]:
-    """The keys of the taints for the node's conditions and spec.unschedulable."""
+    """Returns the taint keys for the node's conditions and spec.unschedulable."""
     held = [key for type, key in _PRESSURES.items() if is_condition_true(node, type)]
     return [*held, UNSCHEDULABLE] if (node.get("spec") or {}).get("unschedulable") else held
 

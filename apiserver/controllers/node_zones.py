@@ -22,7 +22,7 @@ Zone = tuple[tuple[str, str], ...]
 
 
 def zone_of(node: Object) -> Zone:
-    """The node's labels for zone and region. Nodes without them are a zone of their own."""
+    """Returns the node's zone and region labels. Nodes without them form a zone of their own."""
     return tuple(topology_labels(node["metadata"].get("labels") or {}).items())
 
 
@@ -33,10 +33,10 @@ class _Nodes:
     ready: dict[str, bool] = field(default_factory=dict)
     count_ready: int = 0
     evicted_s: float = float("-inf")
-    """When the last eviction in the zone started."""
+    """The time at which the last eviction in the zone started."""
 
     def interval_s(self) -> float | None:
-        """Seconds between the evictions of two nodes, or None if evictions are stopped."""
+        """Returns the seconds between two node evictions, or None if evictions are stopped."""
         total, unready = len(self.ready), len(self.ready) - self.count_ready
         if not self.count_ready or unready <= 2 or unready / total < UNHEALTHY_ZONE_THRESHOLD:
             return NORMAL_INTERVAL_S
@@ -44,46 +44,46 @@ class _Nodes:
 
 
 class Zones:
-    """Tracks node readiness by zone. `note` and `forget` return the names of the nodes whose rate limit has changed."""
+    """Tracks node readiness by zone. `update` and `remove` return the nodes whose rate limit has changed."""
 
     def __init__(self) -> None:
         self._zones: dict[Zone, _Nodes] = {}
         self._zone_of: dict[str, Zone] = {}
         self._count_ready = 0
 
-    def note(self, name: str, zone: Zone, *, is_ready: bool) -> list[str]:
+    def update(self, name: str, zone: Zone, *, is_ready: bool) -> list[str]:
         known = self._zones.get(zone)
         if known is not None and known.ready.get(name) == is_ready:
             return []
-        affected = self.forget(name)
-        nodes, was_lost = self._zones.setdefault(zone, _Nodes()), self.is_lost
+        affected = self.remove(name)
+        nodes, was_disrupted = self._zones.setdefault(zone, _Nodes()), self.is_fully_disrupted
         before = nodes.interval_s()
         self._zone_of[name] = zone
         nodes.ready[name] = is_ready
         nodes.count_ready += is_ready
         self._count_ready += is_ready
-        return affected + self._affected(nodes, before, was_lost)
+        return affected + self._affected(nodes, before, was_disrupted)
 
-    def forget(self, name: str) -> list[str]:
+    def remove(self, name: str) -> list[str]:
         zone = self._zone_of.pop(name, None)
         if zone is None:
             return []
-        nodes, was_lost = self._zones[zone], self.is_lost
+        nodes, was_disrupted = self._zones[zone], self.is_fully_disrupted
         before = nodes.interval_s()
         is_ready = nodes.ready.pop(name)
         nodes.count_ready -= is_ready
         self._count_ready -= is_ready
         if not nodes.ready:
             del self._zones[zone]
-        return self._affected(nodes, before, was_lost)
+        return self._affected(nodes, before, was_disrupted)
 
     @property
-    def is_lost(self) -> bool:
+    def is_fully_disrupted(self) -> bool:
         """Whether no node of the cluster is ready (full disruption). Then no pod is evicted."""
         return not self._count_ready
 
-    def _affected(self, nodes: _Nodes, interval_s: float | None, was_lost: bool) -> list[str]:
-        if self.is_lost != was_lost:
+    def _affected(self, nodes: _Nodes, interval_s: float | None, was_disrupted: bool) -> list[str]:
+        if self.is_fully_disrupted != was_disrupted:
             return list(self._zone_of)
         return (
             [] if nodes.interval_s() == interval_s else [name for name, is_ready in nodes.ready.items() if not is_ready]
@@ -96,10 +96,10 @@ class Zones:
         """
         nodes = self._zones[self._zone_of[name]]
         interval_s = nodes.interval_s()
-        if self.is_lost or interval_s is None:
+        if self.is_fully_disrupted or interval_s is None:
             return None
-        left_s = nodes.evicted_s + interval_s - now_s
-        if left_s > 0:
-            return left_s
+        remaining_s = nodes.evicted_s + interval_s - now_s
+        if remaining_s > 0:
+            return remaining_s
         nodes.evicted_s = now_s
         return 0.0

@@ -2,6 +2,7 @@
 
 The controller of an object is the owner reference with `controller: true`; there is at most one. An object that matches the
 selector and has no controller is adopted; one that no longer matches is released.
+
 Upstream: pkg/controller/controller_ref_manager.go.
 """
 
@@ -25,7 +26,7 @@ def index_orphans(informer: Informer) -> None:
 
 
 def controller_reference(owner: Object) -> Object:
-    """The owner reference that makes `owner` the controller of an object, and blocks the owner's foreground deletion."""
+    """Returns the owner reference that makes `owner` an object's controller, with blockOwnerDeletion set."""
     return {
         "apiVersion": owner["apiVersion"],
         "kind": owner["kind"],
@@ -37,7 +38,7 @@ def controller_reference(owner: Object) -> Object:
 
 
 def owner_of(obj: Object, kind: str, owners: Informer) -> Object | None:
-    """The object that controls `obj`, if it is of this kind and still exists with the same uid."""
+    """Returns the controller of `obj`, if it has this kind and still exists with the same UID, else None."""
     reference = controller_of(obj)
     if reference is None or reference.get("kind") != kind:
         return None
@@ -46,7 +47,7 @@ def owner_of(obj: Object, kind: str, owners: Informer) -> Object | None:
 
 
 def selector_matches(owner: Object) -> Callable[[Object], bool]:
-    """Returns a function that says whether the owner's selector matches an object."""
+    """Returns a predicate that matches objects against the owner's selector."""
     selector = label_selector_of(owner["spec"]["selector"])
     return lambda obj: selector.matches(obj["metadata"].get("labels"))
 
@@ -56,8 +57,9 @@ async def claim(
 ) -> Objects:
     """Adopts and releases objects, and returns those that the owner controls afterwards.
 
-    An owner that is being deleted neither adopts nor releases. Raises StatusError if there is something to adopt, but the server
-    says that the owner is being deleted or is gone: `kubectl delete --cascade=orphan` has released its objects for good.
+    An owner that is being deleted neither adopts nor releases. Raises StatusError if there are orphans to adopt, but
+    the server reports that the owner is terminating or gone: `kubectl delete --cascade=orphan` has released its objects
+    permanently.
     """
     uid, deleting = owner["metadata"]["uid"], is_deleting(owner)
     claimed: Objects = []

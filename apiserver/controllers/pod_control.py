@@ -2,6 +2,7 @@
 
 Pods are created in batches of 1, 2, 4, …: if a quota or an admission plugin rejects them, one request fails and not five
 hundred. Each creation and deletion is recorded as an expectation first, which is removed if the request fails.
+
 Upstream: pkg/controller/controller_utils.go (RealPodControl, slowStartBatch, ControllerExpectations).
 """
 
@@ -23,7 +24,7 @@ EXPIRY_S = 300.0
 
 PODS = "pods"
 BURST = 500
-"""At most this many creations or deletions in one reconcile."""
+"""The maximum number of creations or deletions in one reconcile."""
 MAX_REQUESTS = 64
 """The limit of concurrent pod requests, as backpressure for the scheduler and the nodes.
 
@@ -42,10 +43,10 @@ class _Expected:
 
 
 class Expectations:
-    """Remembers, for each key of a work queue, which creations and deletions of pods the informer does not show yet.
+    """Tracks, for each work queue key, the pod creations and deletions that the informer has not observed yet.
 
-    A controller that has created three pods may still see none of them; if it reconciled then, it would create three more. So it
-    waits until its watch has shown everything expected, for EXPIRY_S at most.
+    A controller that has created three pods may still see none of them; if it reconciled then, it would create three
+    more. So it waits until all expected changes are observed, for at most EXPIRY_S.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -53,7 +54,7 @@ class Expectations:
         self._expected: dict[str, _Expected] = {}
 
     def satisfied(self, key: str) -> bool:
-        """Whether everything expected was seen, or the expectation has expired."""
+        """Returns whether all expected changes were observed, or the expectation has expired."""
         expected = self._expected.get(key)
         if expected is None or (expected.creations <= 0 and not expected.deletions):
             return True
@@ -64,7 +65,7 @@ class Expectations:
         self._expected[key] = _Expected(creations, set(deletions), self._clock.monotonic_s())
 
     def creation_seen(self, key: str, count: int = 1) -> None:
-        """Lowers the expected creations. Call it for a failed creation too, which the watch will never show."""
+        """Lowers the expected creations. Call it for a failed creation too, which the watch never reports."""
         expected = self._expected.get(key)
         if expected is not None:
             expected.creations -= count
@@ -80,17 +81,17 @@ class Expectations:
 
 
 def pod_from_template(template: Object, owner: Object, name_prefix: str = "") -> Object:
-    """A new pod that the owner controls. name_prefix: of its generated name; default: the owner's name."""
+    """Builds a pod that the owner controls. `name_prefix` is its generateName, and defaults to the owner's name."""
     metadata = template.get("metadata") or {}
-    made: Object = {
+    pod_metadata: Object = {
         "generateName": name_prefix or f"{owner['metadata']['name']}-",
         "namespace": owner["metadata"]["namespace"],
         "ownerReferences": [controller_reference(owner)],
     }
     for field in ("labels", "annotations", "finalizers"):
         if metadata.get(field):
-            made[field] = deep_copy(metadata[field])
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": made, "spec": deep_copy(template.get("spec") or {})}
+            pod_metadata[field] = deep_copy(metadata[field])
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": pod_metadata, "spec": deep_copy(template.get("spec") or {})}
 
 
 def _batches(items: Sequence[Item], size: int, limit: Callable[[], int]) -> Iterator[Sequence[Item]]:
@@ -106,7 +107,10 @@ def _batches(items: Sequence[Item], size: int, limit: Callable[[], int]) -> Iter
 async def slow_start(
     items: Sequence[Item], act: Callable[[Item], Awaitable[object]], limit: Callable[[], int] = lambda: MAX_REQUESTS
 ) -> tuple[int, BaseException | None]:
-    """Returns how many calls succeeded, and the first failure. After a failure no further batch is started."""
+    """Calls `act` on the items in doubling batches. Returns the number of successes, and the first failure.
+
+    No further batch is started after a failure.
+    """
     done = 0
     for batch in _batches(items, 1, limit):
         results = await asyncio.gather(*map(act, batch), return_exceptions=True)
@@ -118,7 +122,7 @@ async def slow_start(
 
 
 class PodControl:
-    """Creates and deletes pods for one controller, and records an event of the owner for each."""
+    """Creates and deletes pods for one controller, and records an Event on the owner for each."""
 
     def __init__(self, client: Client, recorder: EventRecorder, expectations: Expectations) -> None:
         self._client = client
@@ -135,14 +139,14 @@ class PodControl:
             self._busy_owners -= 1
 
     def _share(self) -> int:
-        """How many requests one owner may send at a time."""
+        """Returns the number of concurrent requests that one owner may send."""
         return max(MAX_REQUESTS // self._busy_owners, 1)
 
     async def _change(self, key: str, owner: Object, create: Objects, delete: Objects) -> None:
         self._expectations.expect(key, len(create), [pod["metadata"]["uid"] for pod in delete])
         done, failure = await slow_start(create, lambda pod: self._create(owner, pod), self._share)
         if failure is not None:
-            # The watch will never show a pod that was not created.
+            # The watch never reports a pod that was not created.
             self._expectations.creation_seen(key, len(create) - done)
             for pod in delete:
                 self._expectations.deletion_seen(key, pod["metadata"]["uid"])
@@ -156,12 +160,12 @@ class PodControl:
 
     async def _create(self, owner: Object, pod: Object) -> None:
         try:
-            made = await self._client.create(PODS, pod)
+            created = await self._client.create(PODS, pod)
         except StatusError as error:
             if not is_namespace_terminating(error):
                 self._recorder.event(owner, "Warning", "FailedCreate", f"Error creating: {error.message}")
             raise
-        self._recorder.event(owner, "Normal", "SuccessfulCreate", f"Created pod: {made['metadata']['name']}")
+        self._recorder.event(owner, "Normal", "SuccessfulCreate", f"Created pod: {created['metadata']['name']}")
 
     async def _delete(self, key: str, owner: Object, pod: Object) -> None:
         metadata = pod["metadata"]
@@ -188,6 +192,6 @@ def ignoring_termination() -> Iterator[None]:
 
 
 def is_namespace_terminating(error: StatusError) -> bool:
-    """Whether an object was rejected because its namespace is being deleted, so that a retry would not help."""
+    """Returns whether an object was rejected because its namespace is terminating, so that a retry would not help."""
     causes = (error.details or {}).get("causes") or ()
     return any(cause.get("reason") == "NamespaceTerminating" for cause in causes)

@@ -2,8 +2,9 @@
 
 Pods are first set to Failed, so that their Job counts them; those that had a node also get the condition DisruptionTarget.
 A node may register again, so it counts as deleted only after it has been missing for QUARANTINE_S and the server confirms it.
-Pods being deleted on a node with the taint out-of-service are removed at once. The oldest finished pods
+Pods being deleted on a node with the taint out-of-service are removed immediately. The oldest finished pods
 beyond THRESHOLD are deleted, too.
+
 Upstream: pkg/controller/podgc.
 """
 
@@ -24,15 +25,15 @@ PODS = "pods"
 NODES = "nodes"
 QUARANTINE_S = 40.0
 THRESHOLD = 12_500
-"""Default of kube-controller-manager's --terminated-pod-gc-threshold."""
+"""The default of kube-controller-manager's --terminated-pod-gc-threshold."""
 CHECK_S = 20.0
 FINISHED = "*"
-"""The key under which finished pods are counted, every CHECK_S."""
+"""The queue key that triggers a count of the finished pods, every CHECK_S."""
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 
 
 class PodGarbageCollector(Controller):
-    """Keys are pods."""
+    """Deletes orphaned and surplus finished pods. Queue keys are pods, and FINISHED."""
 
     workers = 4
 
@@ -42,7 +43,7 @@ class PodGarbageCollector(Controller):
         self._nodes = context.informers.informer(NODES)
         self._missing_since_s: dict[str, float] = {}
         index_by_node(self._pods)
-        self._pods.add_handler(on_change=self._pod_seen, on_delete=self._pod_deleted)
+        self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._pod_deleted)
         self._nodes.add_handler(
             on_add=lambda node: self._missing_since_s.pop(node["metadata"]["name"], None),
             on_update=self._node_updated,
@@ -50,7 +51,7 @@ class PodGarbageCollector(Controller):
         )
         self.queue.add_after(FINISHED, CHECK_S, is_routine=True)
 
-    def _pod_seen(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: Object) -> None:
         name = node_name_of(pod)
         node = self._nodes.get(name) if name else None
         deleting = is_deleting(pod)
@@ -90,9 +91,9 @@ class PodGarbageCollector(Controller):
                 await self._fail_and_delete(pod, "PodGC: node is out of service")
             return
         now_s = self._clock.monotonic_s()
-        quiet_s = now_s - self._missing_since_s.setdefault(node_name, now_s)
-        if quiet_s < QUARANTINE_S:
-            self.queue.add_after(key, QUARANTINE_S - quiet_s)
+        missing_s = now_s - self._missing_since_s.setdefault(node_name, now_s)
+        if missing_s < QUARANTINE_S:
+            self.queue.add_after(key, QUARANTINE_S - missing_s)
         elif await find_object(self._client, NODES, node_name) is None:
             await self._fail_and_delete(pod, "PodGC: node no longer exists")
 

@@ -2,6 +2,8 @@
 
 It watches the owners and the pods. It reconciles an owner when one of its pods changes, once the owner's expectations
 are satisfied.
+
+Upstream: the pod event handlers in pkg/controller/replicaset, statefulset, daemon and job.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from apiserver.controllers.pods import is_relevant_change, next_available_s
 
 
 class PodOwnerController(Controller):
-    """Subclasses set the owners' `resource` and `kind`, and the `component` that records Events."""
+    """A controller of pod owners. Subclasses set `resource`, `kind`, and the `component` that records Events."""
 
     resource: str
     kind: str
@@ -36,10 +38,10 @@ class PodOwnerController(Controller):
 
     @abstractmethod
     def _delay_s(self, owner: Object) -> float:
-        """Seconds for which pod changes are batched before the owner is reconciled."""
+        """Returns the seconds for which pod changes are batched before the owner is reconciled."""
 
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
-        """Returns a function that says whether the owner may have a pod."""
+        """Returns the predicate for the pods that the owner may control."""
         return selector_matches(owner)
 
     def _owner_updated(self, old: Object, owner: Object) -> None:
@@ -91,21 +93,21 @@ class PodOwnerController(Controller):
             self.queue.add_after(key_of(owner), self._delay_s(owner))
 
     def _enqueue_adopters(self, pod: Object) -> None:
-        """Reconciles the owners that may adopt a pod without a controller."""
+        """Enqueues the owners that may adopt a pod without a controller."""
         if controller_of(pod) is None:
             for owner in self._owners.list(pod["metadata"]["namespace"]):
                 if self.matcher(owner)(pod):
                     self.enqueue(owner)
 
     def _reconcile_when_available(self, key: str, owner: Object, pods: Objects, now_s: float) -> None:
-        """Reconciles again when minReadySeconds make a pod available, which no event shows, or when expectations expire.
+        """Requeues the owner for when a pod passes minReadySeconds, which causes no event, or expectations expire.
 
-        now_s: the time by which this reconcile has decided which pods are available. With a later one, a pod that became
-        available in between would be forgotten.
+        `now_s` must be the time at which this reconcile evaluated availability. With a later time, a pod that became
+        available in between would be missed.
         """
         available_s = next_available_s(pods, owner["spec"].get("minReadySeconds") or 0, now_s)
         self.reconcile_after(key, available_s, self._expiry_s(key))
 
     def _expiry_s(self, key: str) -> float | None:
-        """Seconds until unsatisfied expectations expire, or None if they are satisfied."""
+        """Returns the seconds until unsatisfied expectations expire, or None if they are satisfied."""
         return None if self._expectations.satisfied(key) else EXPIRY_S

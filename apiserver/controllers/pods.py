@@ -17,53 +17,53 @@ from apiserver.objects.placement import DELETION_COST
 _PHASE_RANK = {"Pending": 0, "Unknown": 1, "Running": 2}
 
 _WAIT_PER_POD_S = 0.0001
-_MANY = 50
+_MIN_BATCHED_PODS = 50
 
 
 def batch_period_s(pods: int) -> float:
-    """Seconds for which the pod changes of a workload are batched before it is reconciled.
+    """Returns the seconds for which a workload's pod changes are batched before it is reconciled.
 
     A reconcile visits every pod. With 1,000 pods there are at most 10 reconciles a second; below 50 pods there is no
     delay.
     """
-    return pods * _WAIT_PER_POD_S if pods >= _MANY else 0.0
+    return pods * _WAIT_PER_POD_S if pods >= _MIN_BATCHED_PODS else 0.0
 
 
 def is_active(pod: Object) -> bool:
-    """Whether the pod counts as a replica: it is neither finished nor being deleted."""
+    """Returns whether the pod counts as a replica: it is neither finished nor being deleted."""
     return not is_finished(pod) and not is_deleting(pod)
 
 
 def is_terminating(pod: Object) -> bool:
-    """Whether the pod is being deleted and has not finished yet."""
+    """Returns whether the pod is being deleted and has not finished yet."""
     return is_deleting(pod) and not is_finished(pod)
 
 
 def long_running_containers(pod: Object) -> Objects:
-    """The specs of the pod's containers and sidecars, without init containers that run to completion."""
+    """Returns the specs of the pod's containers and sidecars, without init containers that run to completion."""
     spec = pod["spec"]
     sidecars = [each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always"]
     return [*spec["containers"], *sidecars]
 
 
 def restarts(pod: Object) -> int:
-    """How often the pod's containers and init containers were restarted."""
+    """Returns the total restart count of the pod's containers and init containers."""
     return sum(status.get("restartCount") or 0 for status in container_statuses(pod))
 
 
 def container_statuses(pod: Object) -> Objects:
-    """The status of each container and init container."""
+    """Returns the status of each container and init container."""
     status = pod.get("status") or {}
     return [*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ())]
 
 
 def without_zeros(fields: Object) -> Object:
-    """The fields without those that are 0 or empty: some servers write them and others do not."""
+    """Returns the fields that are not 0 or empty. Servers differ in whether they write zero values."""
     return {name: value for name, value in fields.items() if value}
 
 
 def annotation_int(obj: Object, name: str) -> int:
-    """The integer value of an annotation; 0 if it is missing or not a number, as in Kubernetes."""
+    """Returns the integer value of an annotation. As upstream, it is 0 if missing or not a number."""
     try:
         return int((obj["metadata"].get("annotations") or {}).get(name, 0))
     except ValueError:
@@ -71,12 +71,12 @@ def annotation_int(obj: Object, name: str) -> int:
 
 
 def oldest_first(objects: Objects) -> Objects:
-    """The objects by the time of their creation, and then by name."""
+    """Returns the objects sorted by creation time, and then by name."""
     return sorted(objects, key=lambda obj: (obj["metadata"].get("creationTimestamp") or "", obj["metadata"]["name"]))
 
 
 def node_name_of(pod: Object) -> str:
-    """The node that the pod is bound to; "" if none."""
+    """Returns the name of the node that the pod is bound to, or "" if there is none."""
     return (pod.get("spec") or {}).get("nodeName") or ""
 
 
@@ -90,18 +90,18 @@ def pods_on(node_name: str, pods: Informer) -> Objects:
 
 
 def ready_since_s(pod: Object) -> float:
-    """When the pod became ready, in seconds since the epoch; 0 if it is not ready."""
+    """Returns the time at which the pod became ready, in seconds since the epoch, or 0 if it is not ready."""
     since = (find_condition(pod, "Ready") or {}).get("lastTransitionTime")
     return parse_time(since) if since and is_ready(pod) else 0.0
 
 
 def is_available(pod: Object, min_ready_s: int, now_s: float) -> bool:
-    """Whether the pod has been ready for at least `min_ready_s` seconds."""
+    """Returns whether the pod has been ready for at least `min_ready_s` seconds."""
     return is_ready(pod) and (min_ready_s <= 0 or ready_since_s(pod) + min_ready_s <= now_s)
 
 
 def is_relevant_change(old: Object, pod: Object) -> bool:
-    """Whether a pod update matters to controllers that count pods or publish their addresses."""
+    """Returns whether a pod update matters to controllers that count pods or publish their addresses."""
     before, after = old.get("status") or {}, pod.get("status") or {}
     return (
         _counted_status(before) != _counted_status(after)
@@ -119,9 +119,9 @@ def _counted_metadata(metadata: Object) -> tuple[object, ...]:
 
 
 def watch_members(pods: Informer, groups: Informer, changed: Callable[[Object], object]) -> None:
-    """Calls `changed` with each pod whose change is relevant; also with the former one if it had other labels.
+    """Calls `changed` for each relevant pod change, and also with the old version if the labels changed.
 
-    groups: the objects that select pods, such as Services.
+    `groups` is the informer of the objects that select pods, such as Services.
     """
 
     def updated(old: Object, pod: Object) -> None:
@@ -134,7 +134,7 @@ def watch_members(pods: Informer, groups: Informer, changed: Callable[[Object], 
 
 
 def only_advances(old: Object, pod: Object) -> bool:
-    """Whether an update only moves a pod towards readiness and removes nothing. For example, a binding adds labels."""
+    """Returns whether an update only moves a pod towards readiness and removes nothing (a binding adds labels)."""
     before, after = old["metadata"], pod["metadata"]
     return (
         is_active(pod)
@@ -149,12 +149,12 @@ def _readiness(pod: Object) -> tuple[bool, float]:
 
 
 def rank_for_deletion(pods: Objects, *, of_job: bool = False) -> Objects:
-    """The pods in the order in which to delete them.
+    """Returns the pods in the order in which to delete them.
 
-    First those without a node; then Pending before Unknown before Running; not ready before ready; lower deletion cost; more
-    replicas on the same node; ready for a shorter time; more restarts; created later; then by name.
+    The criteria are, in order: unscheduled first; Pending before Unknown before Running; not ready before ready; lower
+    deletion cost; more replicas on the same node; ready for a shorter time; more restarts; created later; name.
 
-    of_job: deletion cost, nodes and names do not count; equal pods stay in their order.
+    With `of_job`, deletion cost, nodes and names are ignored, and equal pods keep their order.
     """
     pods_per_node = Counter(map(node_name_of, pods))
 
@@ -178,7 +178,7 @@ def rank_for_deletion(pods: Objects, *, of_job: bool = False) -> Objects:
 
 
 def next_available_s(pods: Objects, min_ready_s: float, now_s: float) -> float | None:
-    """Seconds until the next ready pod becomes available (minReadySeconds); None if none will."""
+    """Returns the seconds until the next ready pod becomes available (minReadySeconds), or None if none will."""
     if not min_ready_s:
         return None
     waits = [ready_since_s(pod) + min_ready_s - now_s for pod in pods if is_ready(pod)]

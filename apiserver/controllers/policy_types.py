@@ -23,7 +23,7 @@ class PolicyTypesController(ObjectController):
         generation = policy["metadata"].get("generation", 0)
         if (policy.get("status") or {}).get("observedGeneration", 0) >= generation:
             return
-        # Imported here, because few clusters need it.
+        # This import is lazy, because few clusters need it.
         from apiserver.objects.kinds.admissionregistration.type_checking import find_named, find_warnings
 
         types: dict[str, Type] = {}
@@ -40,7 +40,7 @@ class PolicyTypesController(ObjectController):
         await self._update_status(POLICIES, policy, status)
 
     async def _find(self, group: str, version: str, *, plural: str = "", kind: str = "") -> tuple[str, Type] | None:
-        """Finds a resource by its plural or its kind. Returns (kind, type)."""
+        """Finds a resource by its plural or its kind. Returns (kind, type), or None if it is unknown."""
         catalog = kinds.catalog
         known = catalog.find(group, version, plural) if plural else catalog.find_kind(group, version, kind)
         if known is not None:

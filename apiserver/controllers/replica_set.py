@@ -1,8 +1,9 @@
 """The ReplicaSet and ReplicationController controllers: keep spec.replicas pods running, and report their status.
 
-One reconcile: adopt and release pods; create missing pods or delete surplus ones, unless the informer does not show earlier
-creations and deletions yet; write the status if it changed. While many pods become ready, it is written every PROGRESS_S and at
-the end, and nothing is counted in between. `pods.rank_for_deletion` chooses which pods to delete.
+A reconcile adopts and releases pods. Once its expectations are satisfied, it creates missing pods or deletes surplus
+ones, as ranked by `pods.rank_for_deletion`. It writes the status if it changed. While many pods are becoming ready, the
+status is written only every PROGRESS_S and at the end, and nothing is counted in between.
+
 Upstream: pkg/controller/replicaset.
 """
 
@@ -43,12 +44,13 @@ class ReplicaSetController(PodOwnerController):
         self._replicas: dict[str, Replicas] = {}
 
     def _delay_s(self, owner: Object) -> float:
-        known = self._replicas.get(key_of(owner))  # a set that shrinks to 0 still has its pods
-        return batch_period_s(max(owner["spec"].get("replicas") or 0, 0 if known is None else len(known)))
+        cache = self._replicas.get(key_of(owner))  # a ReplicaSet that is scaled to 0 still has its pods
+        return batch_period_s(max(owner["spec"].get("replicas") or 0, 0 if cache is None else len(cache)))
 
     def _owner_updated(self, old: Object, owner: Object) -> None:
-        """Delays the reconcile after a status-only update, unless pods are missing or surplus. Otherwise each write
-        would trigger the next.
+        """Delays the reconcile after a status-only update, unless pods are missing or surplus.
+
+        Otherwise each status write would trigger the next.
         """
         is_complete = (owner.get("status") or {}).get("replicas", 0) == owner["spec"].get("replicas")
         is_status_only = is_complete and version_of(old) == version_of(owner)
@@ -78,13 +80,13 @@ class ReplicaSetController(PodOwnerController):
             return
         now_s = self._clock.now_s()
         may_manage = self._expectations.satisfied(key) and not is_deleting(owner)
-        known = self._replicas.get(key)
-        if known is None or known.version != version_of(owner):
-            known = self._replicas[key] = Replicas(owner, self.matcher(owner))
-        find = known.find
+        cache = self._replicas.get(key)
+        if cache is None or cache.version != version_of(owner):
+            cache = self._replicas[key] = Replicas(owner, self.matcher(owner))
+        find = cache.find
         claimed = await claim(self._client, PODS, owner, self._pods, lambda pod: find(pod).is_matching)
         replicas = [find(pod) for pod in claimed]
-        known.keep(replicas)
+        cache.keep(replicas)
         counted = [replica for replica in replicas if replica.is_active]
         active = [replica.pod for replica in counted]
         failure: StatusError | None = None
@@ -107,13 +109,13 @@ class ReplicaSetController(PodOwnerController):
     async def _manage(self, key: str, owner: Object, active: Objects) -> None:
         difference = (owner["spec"].get("replicas") or 0) - len(active)
         if difference > 0:
-            pod = pod_from_template(owner["spec"]["template"], owner)  # the server gives each its name
+            pod = pod_from_template(owner["spec"]["template"], owner)  # the server generates each name
             await self._control.change(key, owner, create=[pod] * min(difference, BURST))
         elif difference < 0:
             await self._control.change(key, owner, delete=rank_for_deletion(active)[: min(-difference, BURST)])
 
     def _write_delay_s(self, key: str) -> float:
-        """Seconds until the next progress-only status write is allowed."""
+        """Returns the seconds until the next progress-only status write is allowed."""
         return self._written_s.get(key, -PROGRESS_S) + PROGRESS_S - self._clock.monotonic_s()
 
     async def _write_status(self, key: str, owner: Object, status: Object) -> None:
@@ -146,7 +148,7 @@ class ReplicaSetController(PodOwnerController):
         return status
 
     def _failure_condition(self, owner: Object, failure: StatusError, now_s: float) -> Object:
-        """The first failure is kept until pods can be created again, because every further one names another pod."""
+        """Returns the condition ReplicaFailure. The first failure is kept, because each later one names another pod."""
         old = find_condition(owner, "ReplicaFailure")
         if old is not None:
             return old
@@ -160,7 +162,7 @@ class ReplicaSetController(PodOwnerController):
 
 
 def _is_progress(owner: Object, status: Object) -> bool:
-    """Whether the status only says that more pods of many are ready than before, but still not all."""
+    """Returns whether the only change is that more pods of a large ReplicaSet are ready, but still not all."""
     old = owner.get("status") or {}
     replicas = status["replicas"]
     available = status.get("availableReplicas", 0)
@@ -174,7 +176,7 @@ def _is_progress(owner: Object, status: Object) -> bool:
 
 
 class ReplicationControllerController(ReplicaSetController):
-    """The controller of the legacy kind, whose selector is a map of labels."""
+    """The controller of the legacy kind ReplicationController, whose selector is a map of labels."""
 
     resource = "replicationcontrollers"
     kind = "ReplicationController"

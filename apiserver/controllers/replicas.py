@@ -24,32 +24,32 @@ class Replica(NamedTuple):
 
 
 class Replicas:
-    """The cache of one owner, valid until its spec changes. `matches` is its selector."""
+    """The cache of one owner, valid until its spec changes. `matches` is the predicate of its selector."""
 
     def __init__(self, owner: Object, matches: Callable[[Object], bool]) -> None:
         self.version = version_of(owner)
         self._matches = matches
         self._labels = ((owner["spec"]["template"].get("metadata") or {}).get("labels") or {}).items()
-        self._known: dict[str, Replica] = {}
+        self._entries: dict[str, Replica] = {}
 
     def __len__(self) -> int:
-        return len(self._known)
+        return len(self._entries)
 
     def find(self, pod: Object) -> Replica:
         """Returns the results for this version of the pod, and computes them if necessary."""
         metadata = pod["metadata"]
-        known = self._known.get(metadata["name"])
-        if known is None or known.pod is not pod:
+        entry = self._entries.get(metadata["name"])
+        if entry is None or entry.pod is not pod:
             has_all_labels = self._labels <= (metadata.get("labels") or {}).items()
-            known = self._known[metadata["name"]] = Replica(
+            entry = self._entries[metadata["name"]] = Replica(
                 pod, self._matches(pod), is_active(pod), is_terminating(pod), has_all_labels, is_ready(pod)
             )
-        return known
+        return entry
 
     def keep(self, replicas: list[Replica]) -> None:
-        """Drops the entries of all other pods."""
-        if len(self._known) > len(replicas):
-            self._known = {replica.pod["metadata"]["name"]: replica for replica in replicas}
+        """Evicts the cache entries of all pods except `replicas`."""
+        if len(self._entries) > len(replicas):
+            self._entries = {replica.pod["metadata"]["name"]: replica for replica in replicas}
 
 
 def version_of(owner: Object) -> tuple[str, int]:

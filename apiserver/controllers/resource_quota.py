@@ -28,22 +28,23 @@ QUOTAS = "resourcequotas"
 CLASSES = "resource.k8s.io/v1/deviceclasses"
 CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 BATCH_PERIOD_S = 0.1
-"""Objects that are deleted within this time are counted together."""
+"""The period, in seconds, within which deletions are batched into one recount."""
 CHECK_S = 0.5
-"""How long after a change of its status a quota is checked. Every created object changes the status."""
-UNKNOWN_S = 10.0
+"""The delay of the recount after a quota's status changes, in seconds. Every created object changes the status.
+"""
+REDISCOVER_S = 10.0
 """The interval at which discovery is retried for a resource that is not served."""
-_WHOLE = ("pods", "services", "persistentvolumeclaims", RESOURCE_CLAIMS)
-"""Resources whose usage depends on the content of the objects, not only on their number."""
+_FULL_OBJECT_RESOURCES = ("pods", "services", "persistentvolumeclaims", RESOURCE_CLAIMS)
+"""The resources whose usage depends on the content of the objects, not only on their number."""
 
 _COUNTED_STATUS = ("phase", "allocatedResources", "currentVolumeAttributesClassName", "modifyVolumeStatus")
-"""Status fields that the usage depends on."""
+"""The status fields that the usage depends on."""
 RESYNC_S = 300.0
 """The resync period. A pod on a lost node stops counting when its grace period expires, without any event."""
 
 
 class ResourceQuotaController(Controller):
-    """Keys are ResourceQuotas."""
+    """Recalculates quota usage. Queue keys are ResourceQuotas."""
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, max_delay_s=CHECK_S)
@@ -58,17 +59,17 @@ class ResourceQuotaController(Controller):
         is_new = (quota.get("status") or {}).get("hard") != (quota.get("spec") or {}).get("hard")
         self.queue.add_after(key_of(quota), 0.0 if is_new else CHECK_S)
 
-    def _object_gone(self, obj: Object) -> None:
+    def _enqueue_quotas(self, obj: Object) -> None:
         for quota in self._quotas.list(obj["metadata"]["namespace"]):
             self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
 
     def _object_updated(self, old: Object, obj: Object) -> None:
         before, now = old.get("status") or {}, obj.get("status") or {}
         if old["spec"] != obj["spec"] or any(before.get(field) != now.get(field) for field in _COUNTED_STATUS):
-            self._object_gone(obj)
+            self._enqueue_quotas(obj)
 
     def _crd_changed(self, crd: Object) -> None:
-        """Forgets the served version of a changed CRD. A CRD's name is the one that quotas use for its resource."""
+        """Invalidates the cached version of a changed CRD. A CRD's name is the one that quotas use for its resource."""
         if self._served.pop(crd["metadata"]["name"], None) is not None:
             for quota in self._quotas.list():
                 self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
@@ -86,7 +87,7 @@ class ResourceQuotaController(Controller):
         for resource_name in dict.fromkeys(chain.from_iterable(map(counted_resources, hard))):
             resource = await self._watch(resource_name)
             if resource is None:
-                self.queue.add_after(key, UNKNOWN_S, is_routine=True)
+                self.queue.add_after(key, REDISCOVER_S, is_routine=True)
                 continue
             try:
                 total = await self._count(resource, resource_name, quota)
@@ -103,8 +104,10 @@ class ResourceQuotaController(Controller):
         self.queue.add_after(key, RESYNC_S, is_routine=True)
 
     async def _count(self, resource: ResourceName, resource_name: str, quota: Object) -> Object:
-        is_whole = resource_name in _WHOLE
-        found, _ = await self._client.list_all(resource, quota["metadata"]["namespace"], metadata_only=not is_whole)
+        needs_full_objects = resource_name in _FULL_OBJECT_RESOURCES
+        found, _ = await self._client.list_all(
+            resource, quota["metadata"]["namespace"], metadata_only=not needs_full_objects
+        )
         total: Object = {}
         now_s = self._clock.now_s()
         devices = await self._devices(found, quota) if resource_name == RESOURCE_CLAIMS else None
@@ -130,13 +133,14 @@ class ResourceQuotaController(Controller):
         served = None if name in QUOTAS_IGNORE else (await discover(self._client)).find(name)
         if served is None or not served.namespaced or served.name.plural != name.partition(".")[0]:
             return None
-        informer = self._informers.informer(served.name, metadata_only=name not in _WHOLE)
+        informer = self._informers.informer(served.name, metadata_only=name not in _FULL_OBJECT_RESOURCES)
         known = self._watched.get(name)
         if informer is not known:
             if known is not None:
                 self._informers.drop(known)
             informer.add_handler(
-                on_update=self._object_updated if name in _WHOLE else None, on_delete=self._object_gone
+                on_update=self._object_updated if name in _FULL_OBJECT_RESOURCES else None,
+                on_delete=self._enqueue_quotas,
             )
             self._watched[name] = informer
         self._served[name] = served.name

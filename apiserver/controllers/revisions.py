@@ -2,7 +2,9 @@
 
 The data of a revision is a patch that restores the template. A new template gets a new revision. If a template was used before,
 its old revision gets the highest number. Beyond revisionHistoryLimit, the oldest revisions without pods are deleted. StatefulSets
-and DaemonSets share this module. Upstream: pkg/controller/history.
+and DaemonSets share this module.
+
+Upstream: pkg/controller/history.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from apiserver.errors import StatusError, ignoring
 
 REVISIONS = "apps/v1/controllerrevisions"
 REVISION_LABEL = "controller-revision-hash"
-"""Names the revision that a pod was created from. The revisions of DaemonSets have this label too."""
+"""The label that names the revision that a pod was created from. The revisions of DaemonSets have it too."""
 HASH_LABEL = "controller.kubernetes.io/hash"
 MAX_COLLISIONS = 16
 
@@ -41,14 +43,14 @@ def in_order(revisions: Iterable[Object]) -> Objects:
 
 
 def template_of(revision: Object) -> Object:
-    """The template that a revision holds, a copy."""
+    """Returns a copy of the template that a revision holds."""
     template = copy.deepcopy(revision["data"]["spec"]["template"])
     template.pop("$patch", None)
     return template
 
 
 def hash_of(revision: Object) -> str:
-    """The hash in a revision's labels."""
+    """Returns the hash in a revision's labels."""
     labels = revision["metadata"].get("labels") or {}
     return str(labels.get(HASH_LABEL) or labels.get(REVISION_LABEL) or "")
 
@@ -56,7 +58,7 @@ def hash_of(revision: Object) -> str:
 async def record(client: Client, owner: Object, informer: Informer, label: str) -> RevisionHistory:
     """Finds the revision of the owner's template, or creates it. Adopts and releases revisions first.
 
-    informer: of ControllerRevisions. label: the label that holds the hash.
+    `informer` watches ControllerRevisions, and `label` is the label that holds the hash.
     """
     revisions = in_order(await claim(client, REVISIONS, owner, informer, selector_matches(owner)))
     collisions = int((owner.get("status") or {}).get("collisionCount") or 0)
@@ -71,9 +73,9 @@ async def record(client: Client, owner: Object, informer: Informer, label: str) 
         return RevisionHistory(renumbered, [r for r in revisions if r is not equal[-1]] + [renumbered], collisions)
     for collision in range(collisions, collisions + MAX_COLLISIONS):
         built = _build(owner, data, number, collision, label)
-        made = await _create(client, built)
-        if made is not None:
-            return RevisionHistory(made, [*revisions, made], collision)
+        revision_object = await _create(client, built)
+        if revision_object is not None:
+            return RevisionHistory(revision_object, [*revisions, revision_object], collision)
     raise StatusError(409, "Conflict", f"no free name for a revision of {owner['metadata']['name']}")
 
 
@@ -81,7 +83,7 @@ def _build(owner: Object, data: Object, number: int, collision: int, label: str)
     metadata, template = owner["metadata"], owner["spec"]["template"]
     value = template_hash(template, collision)
     labels = {**((template.get("metadata") or {}).get("labels") or {}), label: value}
-    made: Object = {
+    revision_object: Object = {
         "apiVersion": "apps/v1",
         "kind": "ControllerRevision",
         "metadata": {
@@ -94,8 +96,8 @@ def _build(owner: Object, data: Object, number: int, collision: int, label: str)
         "revision": number,
     }
     if metadata.get("annotations"):
-        made["metadata"]["annotations"] = dict(metadata["annotations"])
-    return made
+        revision_object["metadata"]["annotations"] = dict(metadata["annotations"])
+    return revision_object
 
 
 async def _create(client: Client, built: Object) -> Object | None:
@@ -103,13 +105,13 @@ async def _create(client: Client, built: Object) -> Object | None:
     metadata = built["metadata"]
     with ignoring("AlreadyExists"):
         return await client.create(REVISIONS, built)
-    known = await client.get(REVISIONS, metadata["name"], metadata["namespace"])
-    return known if known.get("data") == built["data"] else None
+    existing = await client.get(REVISIONS, metadata["name"], metadata["namespace"])
+    return existing if existing.get("data") == built["data"] else None
 
 
 async def truncate(client: Client, owner: Object, history: RevisionHistory, live: Iterable[str]) -> None:
-    """Deletes the oldest unused revisions beyond revisionHistoryLimit. live: names of those that pods have."""
+    """Deletes the oldest unused revisions beyond revisionHistoryLimit. `live` names the revisions that pods use."""
     kept = {*live, history.current["metadata"]["name"]}
-    idle = [revision for revision in in_order(history.revisions) if revision["metadata"]["name"] not in kept]
-    for revision in idle[: max(len(idle) - owner["spec"].get("revisionHistoryLimit", 10), 0)]:
+    unused = [revision for revision in in_order(history.revisions) if revision["metadata"]["name"] not in kept]
+    for revision in unused[: max(len(unused) - owner["spec"].get("revisionHistoryLimit", 10), 0)]:
         await delete_object(client, REVISIONS, revision)

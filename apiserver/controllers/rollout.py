@@ -1,7 +1,8 @@
 """Deployment rollout arithmetic as pure functions: the next size of each ReplicaSet, and pod template hashes.
 
-`new` is the ReplicaSet of the current template, `old` are all others. `desired` reads the replicas asked for in the spec,
-`available` the number reached in the status.
+`new` is the ReplicaSet of the current template, and `old` lists the rest. `desired` reads spec.replicas, and
+`available` reads status.availableReplicas.
+
 Upstream: pkg/controller/deployment (rolling.go, sync.go) and deployment/util.
 """
 
@@ -34,23 +35,23 @@ class Resize(NamedTuple):
 
 
 def template_hash(template: Object, collisions: int = 0) -> str:
-    """FNV-1a (32 bits) of the template as canonical JSON, in Kubernetes' alphabet for names.
+    """Returns the 32-bit FNV-1a hash of the template as canonical JSON, in Kubernetes' alphabet for names.
 
     kube-controller-manager hashes a dump of the Go struct instead. That does no harm: the values are never compared.
     """
-    text = json.dumps(template, sort_keys=True, separators=(",", ":")) + (str(collisions) if collisions else "")
+    encoded = json.dumps(template, sort_keys=True, separators=(",", ":")) + (str(collisions) if collisions else "")
     value = 2166136261
-    for byte in text.encode():
+    for byte in encoded.encode():
         value = ((value ^ byte) * 16777619) & 0xFFFFFFFF
     return "".join(NAME_ALPHABET[ord(digit) % len(NAME_ALPHABET)] for digit in str(value))
 
 
 def same_template(left: Object, right: Object) -> bool:
-    """Whether two templates are equal, apart from the label pod-template-hash and empty fields."""
-    return _bare(left) == _bare(right)
+    """Returns whether two templates are equal, apart from the label pod-template-hash and empty fields."""
+    return _normalized(left) == _normalized(right)
 
 
-def _bare(template: Object) -> Object:
+def _normalized(template: Object) -> Object:
     metadata = dict(template.get("metadata") or {})
     metadata["labels"] = {k: v for k, v in (metadata.get("labels") or {}).items() if k != TEMPLATE_HASH}
     metadata.pop("creationTimestamp", None)
@@ -58,11 +59,11 @@ def _bare(template: Object) -> Object:
 
 
 def with_hash(template: Object, value: str) -> Object:
-    """A copy of the template with the hash in its labels."""
-    made = deep_copy(template)
-    metadata = made.setdefault("metadata", {})
+    """Returns a copy of the template with the hash in its labels."""
+    labeled = deep_copy(template)
+    metadata = labeled.setdefault("metadata", {})
     metadata["labels"] = {**(metadata.get("labels") or {}), TEMPLATE_HASH: value}
-    return made
+    return labeled
 
 
 # ------------------------------------------------------------------------------------------------ sizes
@@ -77,14 +78,15 @@ def available(replica_set: Object) -> int:
 
 
 def is_recreate(deployment: Object) -> bool:
-    """Whether all old pods are deleted before new ones are created (strategy Recreate)."""
+    """Returns whether all old pods are deleted before new ones are created (strategy Recreate)."""
     return (deployment["spec"].get("strategy") or {}).get("type") == "Recreate"
 
 
 def resolve_limits(deployment: Object) -> tuple[int, int]:
-    """(maxSurge, maxUnavailable) in pods. Percentages are rounded up for surge, down for unavailable; never both 0.
+    """Returns (maxSurge, maxUnavailable) in pods, or (0, 0) for the strategy Recreate.
 
-    (0, 0) for the strategy Recreate.
+    Percentages are rounded up for maxSurge and down for maxUnavailable. For RollingUpdate, they are not both rounded to
+    0.
     """
     if is_recreate(deployment):
         return 0, 0
@@ -98,7 +100,7 @@ def resolve_limits(deployment: Object) -> tuple[int, int]:
 
 
 def scaled(value: int | str | None, replicas: int, rounded: Callable[[float], int]) -> int:
-    """A number of pods or a percentage of `replicas`, as a number of pods. rounded: math.ceil or math.floor."""
+    """Resolves an integer or a percentage of `replicas` to a number of pods. `rounded` is math.ceil or math.floor."""
     if isinstance(value, str) and value.endswith("%"):
         return rounded(min(float(value[:-1]), 2**31) * replicas / 100)
     return int(value or 0)
@@ -108,7 +110,7 @@ def scaled(value: int | str | None, replicas: int, rounded: Callable[[float], in
 
 
 def next_new_size(deployment: Object, replica_sets: Objects, new: Object) -> int:
-    """How many replicas the new ReplicaSet may have now: up to the number asked for, within maxSurge."""
+    """Returns the size that the new ReplicaSet may have now: up to spec.replicas, within maxSurge."""
     replicas = desired(deployment)
     if desired(new) >= replicas or is_recreate(deployment):
         return replicas
@@ -118,15 +120,15 @@ def next_new_size(deployment: Object, replica_sets: Objects, new: Object) -> int
 
 
 def shrink_old(deployment: Object, replica_sets: Objects, old: Objects, new: Object) -> list[Resize]:
-    """Which old ReplicaSets may shrink now: first by their unavailable replicas, then as far as maxUnavailable allows.
+    """Plans the scale-down of old ReplicaSets: unavailable replicas first, then as far as maxUnavailable allows.
 
     Unavailable replicas of the new ReplicaSet count too, so that a faulty template cannot stop the whole Deployment.
     """
     if sum(map(desired, old)) == 0:
         return []
     _, max_unavailable = resolve_limits(deployment)
-    least = desired(deployment) - max_unavailable
-    headroom = sum(map(desired, replica_sets)) - least - (desired(new) - available(new))
+    min_available = desired(deployment) - max_unavailable
+    headroom = sum(map(desired, replica_sets)) - min_available - (desired(new) - available(new))
     if headroom <= 0:
         return []
     sizes = {replica_set["metadata"]["uid"]: desired(replica_set) for replica_set in old}
@@ -136,7 +138,7 @@ def shrink_old(deployment: Object, replica_sets: Objects, old: Objects, new: Obj
         unhealthy = min(headroom, max(sizes[uid] - available(replica_set), 0))
         sizes[uid] -= unhealthy
         headroom -= unhealthy
-    spare = min(headroom, sum(map(available, replica_sets)) - least)
+    spare = min(headroom, sum(map(available, replica_sets)) - min_available)
     for replica_set in ordered:
         uid = replica_set["metadata"]["uid"]
         healthy = min(max(spare, 0), sizes[uid])
@@ -149,7 +151,7 @@ def shrink_old(deployment: Object, replica_sets: Objects, old: Objects, new: Obj
 
 
 def is_scaling(deployment: Object, replica_sets: Objects) -> bool:
-    """Whether spec.replicas has changed since an active ReplicaSet was last resized."""
+    """Returns whether spec.replicas has changed since an active ReplicaSet was last resized."""
     return any(
         desired(replica_set)
         and DESIRED_REPLICAS in (replica_set["metadata"].get("annotations") or {})
@@ -159,7 +161,7 @@ def is_scaling(deployment: Object, replica_sets: Objects) -> bool:
 
 
 def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
-    """The new sizes after spec.replicas has changed.
+    """Returns the new sizes after spec.replicas has changed.
 
     If only one ReplicaSet has replicas, it gets all of them. After a finished rollout, the old ones get 0. During a rollout, each
     one changes in proportion to its size, and the largest gets the remainder of the rounding.
@@ -177,7 +179,7 @@ def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
     surge, _ = resolve_limits(deployment)
     allowed = replicas + surge if replicas else 0
     missing = allowed - sum(map(desired, active))
-    # Largest first; among equals the newest first when growing, the oldest first when shrinking.
+    # Sort the largest first. Ties go to the newest when scaling up, and to the oldest when scaling down.
     ordered = oldest_first(active)
     if missing > 0:
         ordered.reverse()
@@ -194,7 +196,7 @@ def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
 
 
 def _share(replica_set: Object, allowed: int, replicas: int) -> int:
-    """By how much the ReplicaSet changes in proportion to the Deployment's maximum at its last resize."""
+    """Returns the ReplicaSet's proportional size change, based on the Deployment's maximum at its last resize."""
     if replicas == 0:
         return -desired(replica_set)
     before = annotation_int(replica_set, MAX_REPLICAS) or allowed
@@ -210,7 +212,7 @@ def _is_saturated(deployment: Object, new: Object) -> bool:
 
 
 def expired_history(deployment: Object, old: Objects) -> Objects:
-    """The empty old ReplicaSets beyond revisionHistoryLimit, lowest revision first."""
+    """Returns the empty old ReplicaSets beyond revisionHistoryLimit, lowest revision first."""
     limit = deployment["spec"].get("revisionHistoryLimit")
     if limit is None:
         return []
@@ -222,5 +224,5 @@ def expired_history(deployment: Object, old: Objects) -> Objects:
 
 def _is_settled_empty(replica_set: Object) -> bool:
     status = replica_set.get("status") or {}
-    seen = status.get("observedGeneration", 0) >= replica_set["metadata"].get("generation", 0)
-    return desired(replica_set) == 0 and not status.get("replicas") and seen
+    is_observed = status.get("observedGeneration", 0) >= replica_set["metadata"].get("generation", 0)
+    return desired(replica_set) == 0 and not status.get("replicas") and is_observed

@@ -46,7 +46,7 @@ def revision_of(pod: Object) -> str:
 
 
 def is_created(pod: Object) -> bool:
-    """Whether the pod exists on the server; `build_pod` returns one that does not."""
+    """Returns whether the pod exists on the server. A pod from `build_pod` does not."""
     return "uid" in pod["metadata"]
 
 
@@ -55,7 +55,7 @@ def is_running_and_ready(pod: Object) -> bool:
 
 
 def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> Object:
-    """The pod of an ordinal, with its labels and the volumes of its PVCs."""
+    """Builds the pod of an ordinal, with its labels and the volumes of its PVCs."""
     name = f"{owner['metadata']['name']}-{ordinal}"
     pod = pod_from_template(template, owner)
     metadata, spec = pod["metadata"], pod["spec"]
@@ -66,34 +66,34 @@ def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> O
         spec["subdomain"] = owner["spec"]["serviceName"]
     claims = claim_names(owner, ordinal)
     if claims:
-        others = [volume for volume in spec.get("volumes") or () if volume.get("name") not in claims]
+        other_volumes = [volume for volume in spec.get("volumes") or () if volume.get("name") not in claims]
         own = [{"name": volume, "persistentVolumeClaim": {"claimName": claim}} for volume, claim in claims.items()]
-        spec["volumes"] = own + others
+        spec["volumes"] = own + other_volumes
     return pod
 
 
 def identity(name: str, ordinal: int) -> dict[str, str]:
-    """The labels by which a Service can select one pod of the set."""
+    """Returns the labels by which a Service can select one pod of the StatefulSet."""
     return {POD_NAME: name, POD_INDEX: str(ordinal)}
 
 
-# ------------------------------------------------------------------------------------------------ claims
+# ------------------------------------------------------------------------------------------------ PVCs
 
 
 def claim_names(owner: Object, ordinal: int) -> dict[str, str]:
-    """The names of the ordinal's PVCs, by the name of their volume."""
+    """Returns the names of the ordinal's PVCs, by volume name."""
     name = owner["metadata"]["name"]
     templates = owner["spec"].get("volumeClaimTemplates") or ()
     return {t["metadata"]["name"]: f"{t['metadata']['name']}-{name}-{ordinal}" for t in templates}
 
 
 def build_claims(owner: Object, ordinal: int) -> Objects:
-    """The PVCs of an ordinal, with the labels of their template and of the set's selector."""
+    """Builds the PVCs of an ordinal, with the labels of their template and of the StatefulSet's selector."""
     claims = []
     names = claim_names(owner, ordinal)
     for template in owner["spec"].get("volumeClaimTemplates") or ():
         metadata = template["metadata"]
-        made: Object = {
+        claim_metadata: Object = {
             "name": names[metadata["name"]],
             "namespace": owner["metadata"]["namespace"],
             "labels": {
@@ -102,16 +102,16 @@ def build_claims(owner: Object, ordinal: int) -> Objects:
             },
         }
         if metadata.get("annotations"):
-            made["annotations"] = dict(metadata["annotations"])
+            claim_metadata["annotations"] = dict(metadata["annotations"])
         spec = copy.deepcopy(template.get("spec") or {})
-        claims.append({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": made, "spec": spec})
+        claims.append({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim_metadata, "spec": spec})
     return claims
 
 
 def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
-    """The owner references that a PVC should have by persistentVolumeClaimRetentionPolicy, and those to other objects.
+    """Returns a PVC's owner references under persistentVolumeClaimRetentionPolicy. Unrelated ones are kept.
 
-    whenDeleted: Delete    the set owns the PVC, so that both are deleted together
+    whenDeleted: Delete    the StatefulSet owns the PVC, so that both are deleted together
     whenScaled: Delete     the pod owns the PVC while the pod is removed by scaling down
     """
     policy = owner["spec"].get("persistentVolumeClaimRetentionPolicy") or {}
@@ -128,5 +128,5 @@ def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
 
 
 def _is_stale(reference: Object, pod: Object | None) -> bool:
-    """Whether the reference is to an earlier pod of the same name."""
+    """Returns whether the reference is to an earlier pod of the same name."""
     return pod is not None and reference.get("kind") == "Pod" and reference.get("name") == pod["metadata"].get("name")

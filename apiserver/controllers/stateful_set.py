@@ -1,13 +1,18 @@
 """The StatefulSet controller: runs pods with stable names and their own PVCs, in order or in parallel.
 
-One reconcile: adopt and release pods; find the revision of the template; for each ordinal, in order: replace a finished pod,
-create a missing one, wait for one that is not ready; delete pods beyond the last ordinal, highest first; with RollingUpdate,
-delete pods of another revision, highest first, down to the partition, as far as maxUnavailable allows; write the status.
+Each reconcile takes these steps:
 
-podManagementPolicy OrderedReady makes one step per reconcile, Parallel all that are possible. An update deletes a pod, and the
-next reconcile creates it again: below the partition with the current revision, else with the update revision, which becomes the
-current one when all pods have it.
-Pod names are fixed, so no expectations are needed: creating a pod twice fails with AlreadyExists.
+1. Adopt and release pods, and find the revision of the template.
+2. For each ordinal, in order, replace a finished pod, create a missing one, or wait for an unready one.
+3. Delete pods beyond the last ordinal, highest first.
+4. With RollingUpdate, delete outdated pods, highest first, down to the partition and within maxUnavailable.
+5. Write the status.
+
+With podManagementPolicy OrderedReady, a reconcile makes one change; with Parallel, all that are possible. An update
+deletes a pod, and the next reconcile recreates it: below the partition with the current revision, else with the update
+revision, which becomes the current one when all pods have it. Pod names are fixed, so no expectations are needed:
+creating a pod twice fails with AlreadyExists.
+
 Upstream: pkg/controller/statefulset.
 """
 
@@ -60,7 +65,7 @@ class StatefulSetController(PodOwnerController):
         return batch_period_s(replicas_of(owner))
 
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
-        """Pods have to match by name too: "web-0" belongs to "web"."""
+        """Returns the pod predicate, which also checks the name: "web-0" belongs to "web"."""
         name, matches = owner["metadata"]["name"], super().matcher(owner)
         return lambda pod: parent_and_ordinal(pod["metadata"]["name"])[0] == name and matches(pod)
 
@@ -99,28 +104,29 @@ class StatefulSetController(PodOwnerController):
     # ------------------------------------------------------------------------------------------------ writes
 
     def record(self, owner: Object, verb: str, pod: Object, error: StatusError | None) -> None:
-        """Records an event such as "Create Pod web-0 in StatefulSet web successful". verb: "Create" or "Delete"."""
-        done = f"{verb} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
+        """Records an Event such as "Create Pod web-0 in StatefulSet web successful", where `verb` is "Create"."""
+        action = f"{verb} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
         if error is None:
-            self._recorder.event(owner, "Normal", f"Successful{verb}", f"{done} successful")
+            self._recorder.event(owner, "Normal", f"Successful{verb}", f"{action} successful")
         elif not is_namespace_terminating(error):
-            message = f"{done} failed error: {error.message}"
+            message = f"{action} failed error: {error.message}"
             self._recorder.event(owner, "Warning", f"Failed{verb}", message)
 
     async def create(self, owner: Object, pod: Object) -> Object:
-        """Creates a pod and its PVCs. Raises AlreadyExists while another pod has the name; only a retry notices its
-        deletion.
+        """Creates a pod and its PVCs.
+
+        Raises StatusError AlreadyExists while another pod has the name. Only a retry detects that pod's deletion.
         """
         try:
             await self.create_claims(owner, pod)
-            made = await self._client.create(PODS, pod)
+            created = await self._client.create(PODS, pod)
         except StatusError as error:
             if error.reason != "AlreadyExists":
                 self.record(owner, "Create", pod, error)
             raise
-        self.record(owner, "Create", made, None)
-        await self.update_claims(owner, made)  # those that were there before
-        return made
+        self.record(owner, "Create", created, None)
+        await self.update_claims(owner, created)  # for PVCs that already existed
+        return created
 
     async def delete(self, owner: Object, pod: Object) -> None:
         metadata = pod["metadata"]
@@ -150,8 +156,9 @@ class StatefulSetController(PodOwnerController):
         return True
 
     async def create_claims(self, owner: Object, pod: Object) -> None:
-        """Creates the pod's missing PVCs. Raises StatusError, also while an earlier PVC of the same name is
-        terminating.
+        """Creates the pod's missing PVCs.
+
+        Raises StatusError if a creation fails, or while an earlier PVC of the same name is terminating.
         """
         for built in build_claims(owner, ordinal_of(pod)):
             metadata = built["metadata"]
@@ -163,22 +170,22 @@ class StatefulSetController(PodOwnerController):
             owners = claim_owners(owner, built, pod)
             if owners:
                 metadata["ownerReferences"] = owners
-            whose = f"Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
+            pod_ref = f"Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
             try:
                 await self._client.create(CLAIMS, built)
             except StatusError as error:
                 if error.reason == "AlreadyExists":
                     continue
                 if not is_namespace_terminating(error):
-                    message = f"Create Claim {metadata['name']} for {whose} failed error: {error.message}"
+                    message = f"Create Claim {metadata['name']} for {pod_ref} failed error: {error.message}"
                     self._recorder.event(owner, "Warning", "FailedCreate", message)
-                why = f"failed to create PVC {metadata['name']}: {error.message}"
-                raise StatusError(error.code, error.reason, why, error.details) from error
-            message = f"Create Claim {metadata['name']} {whose} success"
+                detail = f"failed to create PVC {metadata['name']}: {error.message}"
+                raise StatusError(error.code, error.reason, detail, error.details) from error
+            message = f"Create Claim {metadata['name']} {pod_ref} success"
             self._recorder.event(owner, "Normal", "SuccessfulCreate", message)
 
     async def update_claims(self, owner: Object, pod: Object) -> bool:
-        """Sets the owners of the pod's PVCs as persistentVolumeClaimRetentionPolicy says. Returns whether one has changed."""
+        """Applies persistentVolumeClaimRetentionPolicy to the owners of the pod's PVCs. Returns whether any changed."""
         is_changed = False
         for name in claim_names(owner, ordinal_of(pod)).values():
             found = self._claims.get(name, owner["metadata"]["namespace"])
@@ -211,7 +218,7 @@ class _Sync:
         self._now_s = now_s
 
     def pods_now(self) -> Objects:
-        """The pods after `run`, for the status."""
+        """Returns the pods after `run`, for the status."""
         return list(self._pods.values())
 
     async def run(self) -> None:
@@ -223,14 +230,14 @@ class _Sync:
         for pod in condemned:
             await self._controller.update_claims(self._owner, pod)
         unhealthy = next((p for p in [*replicas, *reversed(condemned)] if not self._is_healthy(p)), None)
-        if await self._for_each(replicas, self._settle):
+        if await self._for_each(replicas, self._process_replica):
             return
-        if await self._for_each(condemned, lambda pod: self._condemn(pod, unhealthy)):
+        if await self._for_each(condemned, lambda pod: self._process_condemned(pod, unhealthy)):
             return
         await self._roll(replicas)
 
     def _replicas(self) -> Objects:
-        """The pods in order, up to the last missing one that can be created now."""
+        """Returns the pods in ordinal order, up to the last missing one that can be created now."""
         start, missing = first_ordinal(self._owner), 1 if self._in_order else BURST
         pods = []
         for ordinal in range(start, start + replicas_of(self._owner)):
@@ -262,7 +269,7 @@ class _Sync:
         return is_running_and_ready(pod) and not is_deleting(pod)
 
     async def _for_each(self, pods: Objects, act: Callable[[Object], Awaitable[bool]]) -> bool:
-        """Calls `act` for each pod. Returns True if the others have to wait: in order, at the first pod for which `act` does."""
+        """Calls `act` for each pod. With OrderedReady, it stops and returns True as soon as `act` returns True."""
         if self._in_order:
             for pod in pods:
                 if await act(pod):
@@ -273,7 +280,7 @@ class _Sync:
             raise failure
         return False
 
-    async def _settle(self, pod: Object) -> bool:
+    async def _process_replica(self, pod: Object) -> bool:
         """Creates or repairs the pod of one ordinal. Returns True if later ordinals have to wait for it."""
         if is_created(pod) and is_finished(pod):
             if not is_deleting(pod):
@@ -291,7 +298,7 @@ class _Sync:
             await self._controller.update(self._owner, pod)
         return False
 
-    async def _condemn(self, pod: Object, unhealthy: Object | None) -> bool:
+    async def _process_condemned(self, pod: Object, unhealthy: Object | None) -> bool:
         """Deletes a pod beyond the last ordinal, unless it has to wait for another pod that is unhealthy. Returns True."""
         waits = self._in_order and pod is not unhealthy and not self._is_available(pod)
         if not is_deleting(pod) and not waits:
@@ -299,7 +306,7 @@ class _Sync:
         return True
 
     async def _roll(self, replicas: Objects) -> None:
-        """Deletes outdated pods: those that are unavailable, and as many others as maxUnavailable allows, last first."""
+        """Deletes outdated pods, highest ordinal first: all unavailable ones, and available ones within maxUnavailable."""
         strategy = self._owner["spec"].get("updateStrategy") or {}
         if strategy.get("type") == "OnDelete":
             return
@@ -308,10 +315,14 @@ class _Sync:
         available = [not is_deleting(pod) and self._is_available(pod) for pod in replicas]
         headroom = limit - available.count(False)
         first = int(rolling.get("partition") or 0)
-        for pod, serves in reversed([*zip(replicas, available, strict=True)][first:]):
-            if revision_of(pod) == self._update["metadata"]["name"] or is_deleting(pod) or (serves and headroom <= 0):
+        for pod, is_serving in reversed([*zip(replicas, available, strict=True)][first:]):
+            if (
+                revision_of(pod) == self._update["metadata"]["name"]
+                or is_deleting(pod)
+                or (is_serving and headroom <= 0)
+            ):
                 continue
-            headroom -= serves
+            headroom -= is_serving
             await self._controller.delete(self._owner, pod)
 
 

@@ -4,8 +4,10 @@
                   └─► tolerates it for tolerationSeconds ─► deleted then, unless the taint is removed before
                   └─► tolerates it without a limit ─► stays
 
-The time starts when this controller sees the taint; other changes of the node or the pod do not restart it.
-A pod gets the condition DisruptionTarget before it is deleted. Upstream: pkg/controller/tainteviction.
+The timer starts when this controller observes the taint; other changes of the node or the pod do not restart it.
+A pod gets the condition DisruptionTarget before it is deleted.
+
+Upstream: pkg/controller/tainteviction.
 """
 
 from __future__ import annotations
@@ -24,19 +26,19 @@ CANCELLING = "Cancelling deletion"
 
 
 class PodEviction(Controller):
-    """The base of the eviction controllers: deletes each pod when its toleration expires. Keys are pods."""
+    """The base of the eviction controllers: deletes each pod when its toleration expires. Queue keys are pods."""
 
     workers = 8
     component: str
     event_reason: str
     disruption: tuple[str, str]
-    """Reason and message of the condition DisruptionTarget."""
+    """The reason and message of the condition DisruptionTarget."""
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         self._recorder = context.recorder(self.component)
-        # The pods with a pending eviction, by key: their UID, and since when it is pending.
+        # The pods with a pending eviction, by key: their UID, and the time at which it became pending.
         self._since_s: dict[str, tuple[str, float]] = {}
         self._pods.add_handler(on_delete=self._pod_deleted)
 
@@ -47,12 +49,12 @@ class PodEviction(Controller):
             self._record_event(pod, CANCELLING)
 
     @abstractmethod
-    def _left_s(self, pod: Object, waited_s: float) -> float | None:
-        """How many seconds the pod may stay from now on; None without a limit. waited_s: how long it has had a limit."""
+    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
+        """Returns the seconds until the pod's eviction, or None for never. It has been pending for `waited_s`."""
 
-    def _describe(self, what: str, pod: Object) -> str:
-        """The message of an event."""
-        return what
+    def _describe(self, action: str, pod: Object) -> str:
+        """Returns the Event message for an action on the pod."""
+        return action
 
     async def reconcile(self, key: str) -> None:
         pod = self._pods.store.find(key)
@@ -62,21 +64,21 @@ class PodEviction(Controller):
         known_uid, since_s = self._since_s.get(key, ("", now_s))
         if known_uid != uid:
             since_s = now_s
-        left_s = self._left_s(pod, now_s - since_s)
-        if left_s is None:
+        remaining_s = self._remaining_s(pod, now_s - since_s)
+        if remaining_s is None:
             if self._since_s.pop(key, None) is not None:
                 self._record_event(pod, CANCELLING)
             return
         self._since_s[key] = (uid, since_s)
-        if left_s > 0:
-            self.queue.add_after(key, left_s)
+        if remaining_s > 0:
+            self.queue.add_after(key, remaining_s)
             return
         self._record_event(pod, "Marking for deletion")
         await self._evict(pod)
         self._since_s.pop(key, None)
 
-    def _record_event(self, pod: Object, what: str) -> None:
-        self._recorder.event(pod, "Normal", self.event_reason, self._describe(what, pod))
+    def _record_event(self, pod: Object, action: str) -> None:
+        self._recorder.event(pod, "Normal", self.event_reason, self._describe(action, pod))
 
     async def _evict(self, pod: Object) -> None:
         await mark_disrupted(self._client, pod, *self.disruption, self._clock.now_s())
@@ -92,10 +94,10 @@ class TaintEvictionController(PodEviction):
         super().__init__(context)
         self._nodes = context.informers.informer(NODES)
         index_by_node(self._pods)
-        self._nodes.add_handler(on_add=self._node_seen, on_update=if_changed(no_execute, self._enqueue_pods))
-        self._pods.add_handler(on_add=self._pod_seen, on_update=self._pod_updated)
+        self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(no_execute, self._enqueue_pods))
+        self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated)
 
-    def _node_seen(self, node: Object) -> None:
+    def _on_node_event(self, node: Object) -> None:
         if no_execute(node):
             self._enqueue_pods(node)
 
@@ -103,7 +105,7 @@ class TaintEvictionController(PodEviction):
         for pod in pods_on(node["metadata"]["name"], self._pods):
             self.enqueue(pod)
 
-    def _pod_seen(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: Object) -> None:
         node = self._nodes.get(node_name_of(pod))
         if node is not None and no_execute(node):
             self.enqueue(pod)
@@ -111,15 +113,15 @@ class TaintEvictionController(PodEviction):
     def _pod_updated(self, old: Object, pod: Object) -> None:
         before, now = old.get("spec") or {}, pod.get("spec") or {}
         if (before.get("nodeName"), before.get("tolerations")) != (now.get("nodeName"), now.get("tolerations")):
-            self._pod_seen(pod)
+            self._on_pod_event(pod)
 
-    def _left_s(self, pod: Object, waited_s: float) -> float | None:
+    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
         node = self._nodes.get(node_name_of(pod))
         stay_s = None if node is None else _may_stay_s(pod, no_execute(node))
         return None if stay_s is None else stay_s - waited_s
 
-    def _describe(self, what: str, pod: Object) -> str:
-        return f"{what}{' of' if what == CANCELLING else ''} Pod {key_of(pod)}"
+    def _describe(self, action: str, pod: Object) -> str:
+        return f"{action}{' of' if action == CANCELLING else ''} Pod {key_of(pod)}"
 
 
 def no_execute(node: Object) -> Objects:
@@ -128,7 +130,7 @@ def no_execute(node: Object) -> Objects:
 
 
 def _may_stay_s(pod: Object, taints: Objects) -> float | None:
-    """Seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit.
+    """Returns the seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit.
 
     Of several tolerations that match a taint, the first counts.
     """

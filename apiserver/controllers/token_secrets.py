@@ -1,8 +1,9 @@
 """The token controller: writes a non-expiring token into each Secret of type kubernetes.io/service-account-token.
 
-An annotation of the Secret names the account. The Secret also gets the cluster's CA certificate and the namespace. A Secret whose
-account does not exist, or was replaced by another of the same name, is deleted. Without a signing key nothing happens, as with
-kube-controller-manager without --service-account-private-key-file.
+An annotation of the Secret names the ServiceAccount. The Secret also gets the cluster's CA certificate and the
+namespace. A Secret whose ServiceAccount does not exist, or was replaced by another of the same name, is deleted.
+Without a signing key nothing happens, as with kube-controller-manager without --service-account-private-key-file.
+
 Upstream: pkg/controller/serviceaccount/tokens_controller.go.
 """
 
@@ -23,7 +24,7 @@ _ACCOUNT_INDEX = "account of a token"
 
 
 def _account_of(secret: Object) -> str:
-    """The key (namespace/name) of the account that a token Secret is for; "" for any other Secret."""
+    """Returns the key (namespace/name) of a token Secret's ServiceAccount, or "" for any other Secret."""
     metadata = secret["metadata"]
     name = (metadata.get("annotations") or {}).get(ACCOUNT_NAME)
     return f"{metadata['namespace']}/{name}" if secret.get("type") == TYPE and name else ""

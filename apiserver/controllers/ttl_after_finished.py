@@ -23,16 +23,16 @@ class TtlAfterFinishedController(ObjectController):
     async def reconcile_object(self, key: str, job: Object) -> None:
         if is_deleting(job) or (expires_s := _expires_s(job)) is None:
             return
-        left_s = expires_s - self._clock.now_s()
-        if left_s > 0:
-            self.queue.add_after(key, left_s, is_routine=True)
+        remaining_s = expires_s - self._clock.now_s()
+        if remaining_s > 0:
+            self.queue.add_after(key, remaining_s, is_routine=True)
             return
         version = job["metadata"]["resourceVersion"]
         await delete_object(self._client, JOBS, job, resource_version=version, propagation_policy="Foreground")
 
 
 def _expires_s(job: Object) -> float | None:
-    """When to delete the Job, in seconds since the epoch; None if it is not finished or has no ttlSecondsAfterFinished."""
+    """Returns the Job's expiry time in seconds since the epoch, or None if it is unfinished or has no TTL."""
     ttl_s = job["spec"].get("ttlSecondsAfterFinished")
     finished = find_true(job, "Complete") or find_true(job, "Failed")
     if ttl_s is None or finished is None or not finished.get("lastTransitionTime"):

@@ -5,8 +5,10 @@
          └─ its class has a provisioner: an annotation requests a PV ─▶ bound when the PV exists
     a bound PVC whose PV is gone: Lost                    a PV whose PVC is gone: Released
 
-A PVC and its PV reference each other. The PV is written first, so that two PVCs never get the same one. Upstream:
-pkg/controller/volume/persistentvolume. The matching rules are in apiserver/objects/placement/volumes.py.
+A PVC and its PV reference each other. The PV is written first, so that two PVCs never get the same one.
+The matching rules are in apiserver/objects/placement/volumes.py.
+
+Upstream: pkg/controller/volume/persistentvolume.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ STORAGE_PROVISIONERS = ("volume.kubernetes.io/storage-provisioner", "volume.beta
 """The PVC annotations that name its provisioner. Provisioners read either."""
 PROVISIONED_BY = "pv.kubernetes.io/provisioned-by"
 _LOST = "Data on the volume is lost!"
-_OPEN_INDEX = "class of claims without a volume"
+_UNBOUND_INDEX = "class of claims without a volume"
 _NAMED_INDEX = "volume that an unbound claim names"
 _WAITS = "waiting for first consumer to be created before binding"
 _REQUESTED = (
@@ -43,7 +45,7 @@ _REQUESTED = (
 )
 
 
-def _class_of_open(claim: Object) -> list[str]:
+def _class_of_unbound(claim: Object) -> list[str]:
     return [] if claim["spec"].get("volumeName") else [claim["spec"].get("storageClassName") or ""]
 
 
@@ -53,7 +55,7 @@ def _volume_named_by(claim: Object) -> list[str]:
 
 
 class VolumeBinder(Controller):
-    """Keys are PersistentVolumeClaims (NAMESPACE/NAME) and PersistentVolumes (NAME)."""
+    """Binds PVCs to PVs. Queue keys are PVCs (NAMESPACE/NAME) and PVs (NAME)."""
 
     workers = 1  # two PVCs that are bound concurrently would choose the same PV
 
@@ -63,31 +65,31 @@ class VolumeBinder(Controller):
         self._classes = context.informers.informer(CLASSES)
         self._claims = context.informers.informer(CLAIMS)
         self._volumes = context.informers.informer(VOLUMES)
-        self._claims.store.add_index(_OPEN_INDEX, _class_of_open)
+        self._claims.store.add_index(_UNBOUND_INDEX, _class_of_unbound)
         self._claims.store.add_index(_NAMED_INDEX, _volume_named_by)
         self._classes.add_handler(on_change=self._class_changed)
-        self._claims.add_handler(on_change=self.enqueue, on_delete=self._claim_gone)
-        self._volumes.add_handler(on_change=self._volume_changed, on_delete=self._volume_gone)
+        self._claims.add_handler(on_change=self.enqueue, on_delete=self._claim_deleted)
+        self._volumes.add_handler(on_change=self._volume_changed, on_delete=self._volume_deleted)
 
     def _class_changed(self, storage_class: Object) -> None:
         for name in (storage_class["metadata"]["name"], ""):
-            self._enqueue_open(name)
+            self._enqueue_unbound(name)
 
-    def _enqueue_open(self, class_name: str) -> None:
-        for claim in self._claims.store.by_index(_OPEN_INDEX, class_name):
+    def _enqueue_unbound(self, class_name: str) -> None:
+        for claim in self._claims.store.by_index(_UNBOUND_INDEX, class_name):
             self.enqueue(claim)
 
-    def _claim_gone(self, claim: Object) -> None:
+    def _claim_deleted(self, claim: Object) -> None:
         self.queue.add(claim["spec"].get("volumeName") or "")
 
     def _volume_changed(self, volume: Object) -> None:
         self.enqueue(volume)
         if is_free_volume(volume):
-            self._enqueue_open(volume["spec"].get("storageClassName") or "")
+            self._enqueue_unbound(volume["spec"].get("storageClassName") or "")
             for claim in self._claims.store.by_index(_NAMED_INDEX, volume["metadata"]["name"]):
                 self.enqueue(claim)
 
-    def _volume_gone(self, volume: Object) -> None:
+    def _volume_deleted(self, volume: Object) -> None:
         reference = volume["spec"].get("claimRef")
         if reference:
             self.queue.add(f"{reference.get('namespace')}/{reference.get('name')}")
@@ -117,17 +119,17 @@ class VolumeBinder(Controller):
         if volume is None:
             volume = await find_object(self._client, VOLUMES, name)
         is_free = volume is not None and not volume["spec"].get("claimRef") and not is_bound_claim(claim)
-        if volume is not None and is_free and (why := find_mismatch(volume, claim)):
-            text = f'Cannot bind to requested volume "{name}": {why}'
-            self._recorder.event(claim, "Warning", "VolumeMismatch", text)
+        if volume is not None and is_free and (mismatch := find_mismatch(volume, claim)):
+            message = f'Cannot bind to requested volume "{name}": {mismatch}'
+            self._recorder.event(claim, "Warning", "VolumeMismatch", message)
         elif volume is not None and (is_prebound_to(volume, claim) or not volume["spec"].get("claimRef")):
             await self._bind(claim, volume)
         elif volume is not None and not is_bound_claim(claim):
-            text = f'volume "{name}" already bound to a different claim.'
-            self._recorder.event(claim, "Warning", "FailedBinding", text)
+            message = f'volume "{name}" already bound to a different claim.'
+            self._recorder.event(claim, "Warning", "FailedBinding", message)
         elif volume is not None:
-            text = "Two claims are bound to the same volume, this one is bound incorrectly"
-            await self._mark_lost(claim, "ClaimMisbound", text)
+            message = "Two claims are bound to the same volume, this one is bound incorrectly"
+            await self._mark_lost(claim, "ClaimMisbound", message)
         elif is_bound_claim(claim):
             await self._mark_lost(claim, "ClaimLost", f"Bound claim has lost its PersistentVolume. {_LOST}")
 
@@ -151,25 +153,25 @@ class VolumeBinder(Controller):
         elif waits:
             self._recorder.event(claim, "Normal", "WaitForFirstConsumer", _WAITS)
         elif not class_name:
-            text = "no persistent volumes available for this claim and no storage class is set"
-            self._recorder.event(claim, "Normal", "FailedBinding", text)
+            message = "no persistent volumes available for this claim and no storage class is set"
+            self._recorder.event(claim, "Normal", "FailedBinding", message)
         elif storage_class is None:
-            text = f'storageclass.storage.k8s.io "{class_name}" not found'
-            self._recorder.event(claim, "Warning", "ProvisioningFailed", text)
+            message = f'storageclass.storage.k8s.io "{class_name}" not found'
+            self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
         elif storage_class["provisioner"] == NO_PROVISIONER:
-            text = f"no volume plugin matched name: {NO_PROVISIONER}"
-            self._recorder.event(claim, "Warning", "ProvisioningFailed", text)
+            message = f"no volume plugin matched name: {NO_PROVISIONER}"
+            self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
         else:
             await self._request_volume(claim, storage_class["provisioner"])
 
     def _default_class(self) -> str | None:
-        """The newest class that is marked as the default."""
-        marked = [
+        """Returns the name of the newest default StorageClass, or None."""
+        defaults = [
             (each["metadata"].get("creationTimestamp", ""), each["metadata"]["name"])
             for each in self._classes.list()
             if (each["metadata"].get("annotations") or {}).get(IS_DEFAULT) == "true"
         ]
-        return max(marked)[1] if marked else None
+        return max(defaults)[1] if defaults else None
 
     async def _request_volume(self, claim: Object, provisioner: str) -> None:
         annotations = claim["metadata"].get("annotations") or {}
@@ -179,7 +181,7 @@ class VolumeBinder(Controller):
             self._recorder.event(claim, "Normal", "ExternalProvisioning", _REQUESTED.format(provisioner))
 
     async def _bind(self, claim: Object, volume: Object) -> None:
-        """Writes the PV first, then the PVC. Skips the steps that are already done."""
+        """Binds a PVC and a PV. It writes the PV first, and skips the steps that are already done."""
         spec = volume["spec"]
         name = volume["metadata"]["name"]
         metadata = claim["metadata"]
@@ -187,13 +189,15 @@ class VolumeBinder(Controller):
         if reference.get("uid") != metadata["uid"]:
             identity = {name: metadata[name] for name in ("namespace", "name", "uid", "resourceVersion")}
             reference = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **identity}
-            marks: Object = {} if spec.get("claimRef") else {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
-            await self._patch(VOLUMES, volume, {"metadata": marks, "spec": {"claimRef": reference}})
+            changes: Object = {} if spec.get("claimRef") else {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
+            await self._patch(VOLUMES, volume, {"metadata": changes, "spec": {"claimRef": reference}})
         if (volume.get("status") or {}).get("phase") != "Bound":
             await self._client.patch_status(VOLUMES, name, {"status": {"phase": "Bound"}})
         if not is_bound_claim(claim):
-            marks = {BIND_COMPLETED: "yes"} | ({} if claim["spec"].get("volumeName") else {BOUND_BY_CONTROLLER: "yes"})
-            await self._patch(CLAIMS, claim, {"metadata": {"annotations": marks}, "spec": {"volumeName": name}})
+            changes = {BIND_COMPLETED: "yes"} | (
+                {} if claim["spec"].get("volumeName") else {BOUND_BY_CONTROLLER: "yes"}
+            )
+            await self._patch(CLAIMS, claim, {"metadata": {"annotations": changes}, "spec": {"volumeName": name}})
         status = {"phase": "Bound", "accessModes": spec["accessModes"], "capacity": spec["capacity"]}
         if {**claim["status"], **status} != claim["status"]:
             await self._set_status(claim, status)
@@ -209,10 +213,10 @@ class VolumeBinder(Controller):
         await self._client.patch_status(CLAIMS, metadata["name"], patch, metadata["namespace"])
 
     async def _patch(self, resource: str, obj: Object, patch: Object) -> None:
-        """Raises StatusError Conflict if the object has changed since it was read."""
+        """Patches an object with optimistic concurrency. Raises StatusError Conflict if the object is stale."""
         metadata = obj["metadata"]
-        seen = {name: metadata[name] for name in ("uid", "resourceVersion")}
-        patch = {**patch, "metadata": {**patch.get("metadata", {}), **seen}}
+        preconditions = {name: metadata[name] for name in ("uid", "resourceVersion")}
+        patch = {**patch, "metadata": {**patch.get("metadata", {}), **preconditions}}
         await self._client.patch(resource, metadata["name"], patch, metadata.get("namespace"))
 
     # Volumes ----------------------------------------------------------------------------------------------------------
@@ -235,9 +239,10 @@ class VolumeBinder(Controller):
             await self._client.patch_status(VOLUMES, volume["metadata"]["name"], {"status": {"phase": phase}})
 
     async def _reclaim(self, volume: Object) -> None:
-        """Deletes a released hostPath volume with reclaim policy Delete, but no files. Others are deleted by their provisioners.
+        """Deletes a released hostPath PV with reclaim policy Delete, but not its files.
 
-        Kubernetes, too, deletes only those below /tmp. Source of the rule: pkg/volume/hostpath.
+        Provisioned PVs are deleted by their provisioners. As in upstream's pkg/volume/hostpath, only paths below /tmp
+        qualify.
         """
         spec, metadata = volume["spec"], volume["metadata"]
         if spec.get("persistentVolumeReclaimPolicy") != "Delete" or PROVISIONED_BY in (
@@ -250,9 +255,9 @@ class VolumeBinder(Controller):
         if "/tmp/" in path:
             await delete_object(self._client, VOLUMES, volume)
             return
-        text = f"host_path deleter only supports /tmp/.+ but received provided {path}"
-        await self._client.patch_status(VOLUMES, metadata["name"], {"status": {"phase": "Failed", "message": text}})
-        self._recorder.event(volume, "Warning", "VolumeFailedDelete", text)
+        message = f"host_path deleter only supports /tmp/.+ but received provided {path}"
+        await self._client.patch_status(VOLUMES, metadata["name"], {"status": {"phase": "Failed", "message": message}})
+        self._recorder.event(volume, "Warning", "VolumeFailedDelete", message)
 
     async def _find_claim(self, volume: Object) -> Object | None:
         """Returns the PVC that the PV's claimRef names, or None if the server confirms that it is gone."""

@@ -1,10 +1,11 @@
 """The PVC and PV protection controllers: finalizers keep a PVC while a pod uses it, and a PV while it is bound.
 
-The condition Unused of a bound PVC says since when it has been unused, or in use.
+The condition Unused of a bound PVC records whether it is in use, and since when.
 
 A missing finalizer is added (admission adds it on creation). It is removed once the object is terminating and unused.
-For a PVC, the pods are first listed from the server, because an informer may be stale. Upstream:
-pkg/controller/volume/pvcprotection and pvprotection.
+For a PVC, the pods are first listed from the server, because an informer may be stale.
+
+Upstream: pkg/controller/volume/pvcprotection and pvprotection.
 """
 
 from __future__ import annotations
@@ -52,25 +53,25 @@ class PvcProtectionController(ObjectController):
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         index_by_claim(self._pods)
-        self._pods.add_handler(on_add=self._pod_seen, on_update=self._pod_updated, on_delete=self._pod_seen)
+        self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated, on_delete=self._on_pod_event)
 
     def _changed(self, claim: Object) -> None:
-        has = CLAIM_FINALIZER in (claim["metadata"].get("finalizers") or ())
-        if has == is_deleting(claim) or self._find_change(claim):
+        has_finalizer = CLAIM_FINALIZER in (claim["metadata"].get("finalizers") or ())
+        if has_finalizer == is_deleting(claim) or self._find_change(claim):
             self.enqueue(claim)
 
     def _pod_updated(self, old: Object, pod: Object) -> None:
         if is_finished(pod) or is_deleting(pod):
-            self._pod_seen(pod)
+            self._on_pod_event(pod)
 
-    def _pod_seen(self, pod: Object) -> None:
+    def _on_pod_event(self, pod: Object) -> None:
         for key in claims_of(pod):
             claim = self._objects.store.find(key)
             if claim is not None and (is_deleting(claim) or self._find_change(claim)):
                 self.queue.add(key)
 
     def _find_change(self, claim: Object) -> Object | None:
-        """The new condition Unused of the claim, if it has changed."""
+        """Returns the PVC's new condition Unused, or None if it has not changed."""
         status = claim.get("status") or {}
         if is_deleting(claim) or status.get("phase") != "Bound":
             return None
@@ -80,7 +81,7 @@ class PvcProtectionController(ObjectController):
 
     async def reconcile_object(self, key: str, claim: Object) -> None:
         deleting = is_deleting(claim)
-        if deleting and (_is_used(key, pods_with(key, self._pods)) or await self._is_really_used(key)):
+        if deleting and (_is_used(key, pods_with(key, self._pods)) or await self._is_used_on_server(key)):
             return
         await set_finalizer(self._client, CLAIMS, claim, CLAIM_FINALIZER, present=not deleting)
         change = self._find_change(claim)
@@ -88,7 +89,7 @@ class PvcProtectionController(ObjectController):
             condition = {**change, "lastTransitionTime": format_time(self._clock.now_s())}
             await patch_status(self._client, CLAIMS, claim, {"conditions": [condition]})
 
-    async def _is_really_used(self, key: str) -> bool:
+    async def _is_used_on_server(self, key: str) -> bool:
         pods, _ = await self._client.list_all(PODS, split_key(key)[0])
         return _is_used(key, pods)
 
@@ -98,8 +99,8 @@ class PvProtectionController(ObjectController):
     workers = 1
 
     def _changed(self, volume: Object) -> None:
-        has = VOLUME_FINALIZER in (volume["metadata"].get("finalizers") or ())
-        if has == is_deleting(volume):
+        has_finalizer = VOLUME_FINALIZER in (volume["metadata"].get("finalizers") or ())
+        if has_finalizer == is_deleting(volume):
             self.enqueue(volume)
 
     async def reconcile_object(self, key: str, volume: Object) -> None:
@@ -115,19 +116,19 @@ def index_by_claim(pods: Informer) -> None:
 
 
 def pods_with(claim_key: str, pods: Informer) -> Objects:
-    """The pods that mount a PVC."""
+    """Returns the pods that mount a PVC."""
     return pods.store.by_index(_CLAIM_INDEX, claim_key)
 
 
 def claims_of(pod: Object, *, ephemeral: bool = True) -> list[str]:
-    """The keys of a pod's PVCs. With `ephemeral`, those of its ephemeral volumes are included."""
+    """Returns the keys of a pod's PVCs. With `ephemeral`, those of its ephemeral volumes are included."""
     metadata, volumes = pod["metadata"], (pod.get("spec") or {}).get("volumes") or ()
     names = [pvc_name_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
     return [f"{metadata.get('namespace', '')}/{name}" for name in names if name]
 
 
 def _is_used(key: str, pods: Objects) -> bool:
-    """Whether a pod uses the PVC: from its binding until it is gone, because its node may still write to the volume.
+    """Returns whether a pod uses the PVC. A scheduled pod does until it is gone, since its node may still write.
 
     The PVCs of ephemeral volumes are free once the pod has stopped. Otherwise pod and PVC would wait for each other.
     """

@@ -1,8 +1,10 @@
 """Topology aware routing: zone hints for Services with the annotation `service.kubernetes.io/topology-mode: Auto`.
 
 Each zone gets endpoints in proportion to its CPUs. Endpoints serve their own zone, unless another zone has too few.
-Without enough endpoints for all zones there are no hints, and an event says why. The field `trafficDistribution` replaces the
-annotation, which counts if a Service has both. Upstream: endpointslice/topologycache.
+Without enough endpoints for all zones there are no hints, and an Event gives the reason. The field
+`trafficDistribution` supersedes the annotation, but the annotation takes precedence if a Service has both.
+
+Upstream: k8s.io/endpointslice/topologycache.
 """
 
 from __future__ import annotations
@@ -14,16 +16,16 @@ from apiserver.client import EventRecorder, Informer, Object, Objects, WorkQueue
 from apiserver.objects.meta import milli_value
 
 ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
-"""The old name first, as it counts if both are there."""
+"""The annotation's names. The deprecated one is first, because it takes precedence."""
 ZONE = "topology.kubernetes.io/zone"
 CONTROL_PLANE = {"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"}
 MAX_OVERLOAD = 0.2
 NODES_DELAY_S = 1.0
-"""Node changes are batched for this many seconds."""
+"""The batch period for node changes, in seconds."""
 
 
 class NoHintsError(ValueError):
-    """Why no hints are possible, in Kubernetes' words."""
+    """No hints can be assigned. The message is upstream's."""
 
 
 def wants_zone_hints(service: Object) -> bool:
@@ -39,7 +41,7 @@ class ZoneHints:
         self._nodes = nodes
         self._queue = queue
         self._recorder = recorder
-        self._has_hints: dict[str, bool] = {}  # of each Service with the annotation
+        self._has_hints: dict[str, bool] = {}  # by the key of each Service with the annotation
         self._shares: dict[str, float] | None = None
         nodes.add_handler(on_add=self._node_changed, on_update=self._node_updated, on_delete=self._node_changed)
 
@@ -69,7 +71,7 @@ class ZoneHints:
             self._recorder.event(service, "Normal", "TopologyAwareHintsEnabled", message)
 
     def forget(self, key: str) -> None:
-        """Forgets a deleted Service."""
+        """Drops the state of a deleted Service."""
         self._has_hints.pop(key, None)
 
     def _node_updated(self, old: Object, node: Object) -> None:
@@ -83,7 +85,7 @@ class ZoneHints:
 
 
 def _capacity(node: Object) -> tuple[str, int] | None:
-    """The node's zone and CPU in millicores, or None for unready and control plane nodes."""
+    """Returns the node's zone and CPU in millicores, or None for unready and control plane nodes."""
     labels = node["metadata"].get("labels") or {}
     if not is_ready(node) or not CONTROL_PLANE.isdisjoint(labels):
         return None
@@ -92,7 +94,7 @@ def _capacity(node: Object) -> tuple[str, int] | None:
 
 
 def cpu_shares(nodes: Objects) -> dict[str, float]:
-    """Each zone's fraction of all CPUs. Empty if there is only one zone, or if a node reports no zone or CPU."""
+    """Returns each zone's fraction of all CPUs, or {} if there is only one zone or a node reports no zone or CPU."""
     cpus: Counter[str] = Counter()
     for capacity in map(_capacity, nodes):
         if capacity is not None:
@@ -104,7 +106,7 @@ def cpu_shares(nodes: Objects) -> dict[str, float]:
 
 
 def choose_zones(zones: list[str], shares: dict[str, float]) -> list[str]:
-    """The zone that each endpoint should serve. zones: where the endpoints are. Raises NoHintsError."""
+    """Returns the zone that each endpoint should serve, given the endpoints' own `zones`. Raises NoHintsError."""
     excess = {zone: -target for zone, target in _targets(len(zones), shares).items()}
     if "" in zones:
         raise NoHintsError("One or more endpoints do not have a zone specified")
@@ -131,14 +133,14 @@ def choose_zones(zones: list[str], shares: dict[str, float]) -> list[str]:
 
 
 def _targets(count: int, shares: dict[str, float]) -> dict[str, float]:
-    """How many of `count` endpoints each zone should have, so that none of them gets more than MAX_OVERLOAD too much."""
+    """Returns each zone's share of `count` endpoints, such that no endpoint is overloaded by more than MAX_OVERLOAD."""
     if not shares:
         raise NoHintsError("Insufficient Node information: allocatable CPU or zone not specified on one or more nodes")
     sizes = f"({count} endpoints, {len(shares)} zones)"
     if len(shares) > count:
         raise NoHintsError(f"Insufficient number of endpoints {sizes}")
-    least = {zone: math.ceil(share * count * (1 / (1 + MAX_OVERLOAD))) for zone, share in shares.items()}
-    if sum(least.values()) > count:
-        text = "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold"
-        raise NoHintsError(f"{text} {sizes}")
-    return {zone: max(share * count, least[zone]) for zone, share in shares.items()}
+    minimum = {zone: math.ceil(share * count * (1 / (1 + MAX_OVERLOAD))) for zone, share in shares.items()}
+    if sum(minimum.values()) > count:
+        message = "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold"
+        raise NoHintsError(f"{message} {sizes}")
+    return {zone: max(share * count, minimum[zone]) for zone, share in shares.items()}

@@ -2,7 +2,7 @@
 
 metrics_client  reads the metrics APIs
 replicas        the replica calculator: the replica count for one metric
-proposals       applies it to an entry of an HPA's spec.metrics
+proposals       runs the calculator for an entry of an HPA's spec.metrics
 limits          stabilization windows, scaling policies, and minimum and maximum replicas
 autoscaler      the controller
 

@@ -2,8 +2,9 @@
 
     read the scale ─► read the metrics ─► take the highest proposal ─► apply limits ─► update the scale and the status
 
-If a metric cannot be read, the workload is not scaled down. Upstream, also for the messages:
-pkg/controller/podautoscaler/horizontal.go.
+If a metric cannot be read, the workload is not scaled down.
+
+Upstream, also for the messages: pkg/controller/podautoscaler/horizontal.go.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class _Desired(NamedTuple):
     metrics: list[Object] | None = None
 
 
-class _StoppedError(Exception):
+class _SyncAbortedError(Exception):
     """The desired replica count cannot be computed now. The HPA's conditions say why."""
 
 
@@ -42,12 +43,12 @@ def _is_scaled_to_zero(status: Object) -> bool:
 
 
 def _works_without_pods(spec: Object) -> bool:
-    """Whether a metric says how many pods are needed while there are none."""
+    """Returns whether the HPA has an Object or External metric, which can be read without any pods."""
     return any(metric["type"] in ("Object", "External") for metric in spec["metrics"])
 
 
 class HorizontalPodAutoscalerController(Controller):
-    """Keys are HorizontalPodAutoscalers."""
+    """Scales the targets of HorizontalPodAutoscalers. Queue keys are HPAs."""
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
@@ -77,13 +78,13 @@ class HorizontalPodAutoscalerController(Controller):
         status = {**before, "conditions": list(before.get("conditions") or ())}
         try:
             await self._scale(key, autoscaler, status)
-        except _StoppedError:
+        except _SyncAbortedError:
             pass
         if status != before:
             await self._update_status(AUTOSCALERS, autoscaler, status)
 
     async def _scale(self, key: str, autoscaler: Object, status: Object) -> None:
-        """Fills in `status`. Raises _StoppedError."""
+        """Scales the HPA's target and fills in `status`. Raises _SyncAbortedError."""
         spec, reference = autoscaler["spec"], autoscaler["spec"]["scaleTargetRef"]
         namespace = autoscaler["metadata"]["namespace"]
         try:
@@ -93,15 +94,15 @@ class HorizontalPodAutoscalerController(Controller):
             self._resources.clear()  # the kind may now be served in another version
             self._recorder.event(autoscaler, "Warning", "FailedGetScale", str(error))
             message = f"the HPA controller was unable to get the target's current scale: {error}"
-            self._set(status, "AbleToScale", "False", "FailedGetScale", message)
-            raise _StoppedError from error
+            self._set_condition(status, "AbleToScale", "False", "FailedGetScale", message)
+            raise _SyncAbortedError from error
         message = "the HPA controller was able to get the target's current scale"
-        self._set(status, "AbleToScale", "True", "SucceededGetScale", message)
+        self._set_condition(status, "AbleToScale", "True", "SucceededGetScale", message)
         current, now_s = scale["spec"].get("replicas", 0), self._clock.now_s()
         history = self._histories.setdefault(key, ScalingHistory([(now_s, current)], []))
         status["currentReplicas"] = current
         status["observedGeneration"] = autoscaler["metadata"].get("generation", 0)
-        wanted = await self._choose(key, autoscaler, scale, status)
+        wanted = await self._desired_replicas(key, autoscaler, scale, status)
         status["currentMetrics"] = wanted.metrics
         status["desiredReplicas"] = wanted.replicas
         if wanted.replicas == current:
@@ -113,59 +114,61 @@ class HorizontalPodAutoscalerController(Controller):
         except (StatusError, ServerUnreachableError) as error:
             self._recorder.event(autoscaler, "Warning", "FailedRescale", f"{change}; error: {error}")
             message = f"the HPA controller was unable to update the target scale: {error}"
-            self._set(status, "AbleToScale", "False", "FailedUpdateScale", message)
+            self._set_condition(status, "AbleToScale", "False", "FailedUpdateScale", message)
             status["desiredReplicas"] = current
             return
         message = f"the HPA controller was able to update the target scale to {wanted.replicas}"
-        self._set(status, "AbleToScale", "True", "SucceededRescale", message)
+        self._set_condition(status, "AbleToScale", "True", "SucceededRescale", message)
         self._recorder.event(autoscaler, "Normal", "SuccessfulRescale", change)
         if not wanted.replicas and _works_without_pods(spec):
-            self._set(status, ZERO, "True", ZERO, "the HPA controller scaled the workload to zero")
+            self._set_condition(status, ZERO, "True", ZERO, "the HPA controller scaled the workload to zero")
         else:
-            self._set(status, ZERO, "False", "NotScaledToZero", "the HPA controller did not scale the workload to zero")
+            self._set_condition(
+                status, ZERO, "False", "NotScaledToZero", "the HPA controller did not scale the workload to zero"
+            )
         status["lastScaleTime"] = format_time(now_s)
         if spec.get("behavior") is not None:
             history.changes[:] = [each for each in history.changes if each[0] > now_s - 3600]
             history.changes.append((now_s, wanted.replicas - current))
 
-    async def _choose(self, key: str, autoscaler: Object, scale: Object, status: Object) -> _Desired:
-        """Computes the desired number of pods. Raises _StoppedError."""
+    async def _desired_replicas(self, key: str, autoscaler: Object, scale: Object, status: Object) -> _Desired:
+        """Computes the desired replica count. Raises _SyncAbortedError."""
         spec, current = autoscaler["spec"], scale["spec"].get("replicas", 0)
-        least, most = spec.get("minReplicas", 1), spec["maxReplicas"]
+        min_replicas, max_replicas = spec.get("minReplicas", 1), spec["maxReplicas"]
         too_few = "Current number of replicas below Spec.MinReplicas"
-        if not current and not (_is_scaled_to_zero(status) and (least or _works_without_pods(spec))):
+        if not current and not (_is_scaled_to_zero(status) and (min_replicas or _works_without_pods(spec))):
             message = "scaling is disabled since the replica count of the target is zero"
-            self._set(status, "ScalingActive", "False", "ScalingDisabled", message)
+            self._set_condition(status, "ScalingActive", "False", "ScalingDisabled", message)
             return _Desired(0)
-        if current > most:
-            return _Desired(most, "Current number of replicas above Spec.MaxReplicas")
-        if 0 < current < least:
-            return _Desired(least, too_few)
+        if current > max_replicas:
+            return _Desired(max_replicas, "Current number of replicas above Spec.MaxReplicas")
+        if 0 < current < min_replicas:
+            return _Desired(min_replicas, too_few)
         best, metrics = await self._evaluate(key, autoscaler, scale, status)
         limited = limit(self._histories[key], spec, current, best.replicas, self._clock.now_s())
-        self._set(status, "AbleToScale", *limited.able)
-        self._set(status, "ScalingLimited", *limited.limited)
+        self._set_condition(status, "AbleToScale", *limited.able)
+        self._set_condition(status, "ScalingLimited", *limited.limited)
         reason = "All metrics below target" if current else too_few
         if best.replicas > current:
             reason = f"{best.metric} above target"
-        return _Desired(max(limited.replicas, least), reason, metrics)
+        return _Desired(max(limited.replicas, min_replicas), reason, metrics)
 
     async def _evaluate(
         self, key: str, autoscaler: Object, scale: Object, status: Object
     ) -> tuple[MetricProposal, list[Object]]:
-        """Returns the metric that calls for the most pods, and the new status.currentMetrics. Raises _StoppedError."""
+        """Returns the highest proposal and the new status.currentMetrics. Raises _SyncAbortedError."""
         spec, namespace = autoscaler["spec"], autoscaler["metadata"]["namespace"]
-        selector = self._select(key, autoscaler, scale, status)
+        selector = self._pod_selector(key, autoscaler, scale, status)
         behavior = spec.get("behavior") or {}
         tolerance = Tolerance(*(
-            milli_value(text) / 1000 if (text := (behavior.get(direction) or {}).get("tolerance")) is not None else 0.1
+            milli_value(raw) / 1000 if (raw := (behavior.get(direction) or {}).get("tolerance")) is not None else 0.1
             for direction in ("scaleUp", "scaleDown")
         ))  # fmt: skip
         pods = [pod for pod in self._pods.list(namespace) if selector.matches(pod["metadata"].get("labels"))]
         replicas = scale["spec"].get("replicas", 0)
-        load = ScaledWorkload(replicas, pods, self._clock.now_s(), tolerance)
+        workload = ScaledWorkload(replicas, pods, self._clock.now_s(), tolerance)
         present = scale["status"].get("replicas", 0)
-        target = ScaleTarget(namespace, load, present, str(selector), self._metrics_client, self._find_resource)
+        target = ScaleTarget(namespace, workload, present, str(selector), self._metrics_client, self._find_resource)
         results = [await propose(target, metric) for metric in spec["metrics"]]
         proposals = [each for each in results if isinstance(each, MetricProposal)]
         failed = [each for each in results if isinstance(each, FailedMetric)]
@@ -175,43 +178,45 @@ class HorizontalPodAutoscalerController(Controller):
         best = max(proposals, key=lambda each: each.replicas, default=None)
         if best is None or (failed and best.replicas < replicas):
             message = f"the HPA was unable to compute the replica count: {failed[0].message}"
-            self._set(status, "ScalingActive", "False", failed[0].reason, message)
+            self._set_condition(status, "ScalingActive", "False", failed[0].reason, message)
             counts = f"{len(failed)} invalid out of {len(results)}"
             summary = f"invalid metrics ({counts}), first error is: {failed[0].summary}"
             self._recorder.event(autoscaler, "Warning", "FailedComputeMetricsReplicas", summary)
             status["currentMetrics"] = metrics
-            raise _StoppedError
+            raise _SyncAbortedError
         message = f"the HPA was able to successfully calculate a replica count from {best.metric}"
-        self._set(status, "ScalingActive", "True", "ValidMetricFound", message)
+        self._set_condition(status, "ScalingActive", "True", "ValidMetricFound", message)
         return best, metrics
 
-    def _select(self, key: str, autoscaler: Object, scale: Object, status: Object) -> LabelSelector:
-        """Returns the target's pod selector. Raises _StoppedError if it has none, or if another HPA selects the same
-        pods.
+    def _pod_selector(self, key: str, autoscaler: Object, scale: Object, status: Object) -> LabelSelector:
+        """Returns the target's pod selector.
+
+        Raises _SyncAbortedError if it has none, or if another HPA selects the same pods.
         """
-        text = scale["status"].get("selector", "")
-        if not text:
+        expression = scale["status"].get("selector", "")
+        if not expression:
             self._recorder.event(autoscaler, "Warning", "SelectorRequired", "selector is required")
             message = "the HPA target's scale is missing a selector"
-            self._set(status, "ScalingActive", "False", "InvalidSelector", message)
-            raise _StoppedError
-        selector = self._selectors[key] = parse_label_selector(text)
+            self._set_condition(status, "ScalingActive", "False", "InvalidSelector", message)
+            raise _SyncAbortedError
+        selector = self._selectors[key] = parse_label_selector(expression)
         namespace = autoscaler["metadata"]["namespace"]
         labels = [pod["metadata"].get("labels") for pod in self._pods.list(namespace)]
         others = [
             other
-            for other, its in self._selectors.items()
-            if split_key(other)[0] == namespace and any(selector.matches(each) and its.matches(each) for each in labels)
+            for other, other_selector in self._selectors.items()
+            if split_key(other)[0] == namespace
+            and any(selector.matches(each) and other_selector.matches(each) for each in labels)
         ]
         if len(others) > 1:
-            message = f"pods by selector {text} are controlled by multiple HPAs: [{' '.join(sorted(others))}]"
+            message = f"pods by selector {expression} are controlled by multiple HPAs: [{' '.join(sorted(others))}]"
             self._recorder.event(autoscaler, "Warning", "AmbiguousSelector", message)
-            self._set(status, "ScalingActive", "False", "AmbiguousSelector", message)
-            raise _StoppedError
+            self._set_condition(status, "ScalingActive", "False", "AmbiguousSelector", message)
+            raise _SyncAbortedError
         return selector
 
     async def _find_resource(self, api_version: str, kind: str) -> ResourceName:
-        """The resource of a kind, in any version that is served. Raises MetricError."""
+        """Returns the resource of a kind, in any served version. Raises MetricError."""
         group = api_version.rpartition("/")[0]
         if (group, kind) not in self._resources:
             served = (await discover(self._client)).find_kind(group, kind)
@@ -220,6 +225,6 @@ class HorizontalPodAutoscalerController(Controller):
             self._resources[group, kind] = served.name
         return self._resources[group, kind]
 
-    def _set(self, status: Object, kind: str, value: str, reason: str, message: str) -> None:
+    def _set_condition(self, status: Object, kind: str, value: str, reason: str, message: str) -> None:
         condition = {"type": kind, "status": value, "reason": reason, "message": message}
         set_condition(status, condition, format_time(self._clock.now_s()))

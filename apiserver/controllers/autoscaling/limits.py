@@ -16,8 +16,8 @@ from apiserver.client import Object
 DOWN_WINDOW_S = 300
 """The default stabilization window for scaling down, in seconds."""
 _LONGEST_S = 3600
-_LEAST_LIMIT = 4
-"""Without spec.behavior, a workload may at most double, or get this many pods."""
+_MIN_SCALE_UP_LIMIT = 4
+"""The minimum scale-up limit. Without spec.behavior, a workload may double or grow to this many pods."""
 
 
 class ScalingHistory(NamedTuple):
@@ -71,36 +71,36 @@ def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, w
         return max(recent(DOWN_WINDOW_S))
     up_s = behavior["scaleUp"].get("stabilizationWindowSeconds") or 0
     down_s = behavior["scaleDown"].get("stabilizationWindowSeconds")
-    least, most = min(recent(up_s)), max(recent(DOWN_WINDOW_S if down_s is None else down_s))
-    return min(max(current, least), most)
+    lower, upper = min(recent(up_s)), max(recent(DOWN_WINDOW_S if down_s is None else down_s))
+    return min(max(current, lower), upper)
 
 
 def _bound(history: ScalingHistory, spec: Object, current: int, wanted: int, now_s: float) -> tuple[int, str, str]:
-    """Returns (replicas, reason, message)."""
-    least = spec.get("minReplicas", 1)
-    most = spec["maxReplicas"]
+    """Applies the scaling policies and minimum and maximum replicas. Returns (replicas, reason, message)."""
+    lower = spec.get("minReplicas", 1)
+    upper = spec["maxReplicas"]
     behavior = spec.get("behavior")
     if wanted > current:
-        rate = max(2 * current, _LEAST_LIMIT)
+        rate = max(2 * current, _MIN_SCALE_UP_LIMIT)
         if behavior is not None:
             rate = max(_limit_rate(history, behavior["scaleUp"], current, now_s, 1), current)
-        if most > rate and wanted > rate:
+        if upper > rate and wanted > rate:
             return rate, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
-        if wanted > most:
-            return most, "TooManyReplicas", "the desired replica count is more than the maximum replica count"
+        if wanted > upper:
+            return upper, "TooManyReplicas", "the desired replica count is more than the maximum replica count"
     elif wanted < current:
-        rate = least
+        rate = lower
         if behavior is not None:
             rate = min(_limit_rate(history, behavior["scaleDown"], current, now_s, -1), current)
-        if least < rate and wanted < rate:
+        if lower < rate and wanted < rate:
             return rate, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
-        if wanted < least:
-            return least, "TooFewReplicas", "the desired replica count is less than the minimum replica count"
+        if wanted < lower:
+            return lower, "TooFewReplicas", "the desired replica count is less than the minimum replica count"
     return wanted, "DesiredWithinRange", "the desired count is within the acceptable range"
 
 
 def _limit_rate(history: ScalingHistory, rules: Object, current: int, now_s: float, direction: int) -> int:
-    """The number of pods that the policies allow at most (direction 1), or at least (-1)."""
+    """Returns the highest (direction 1) or lowest (direction -1) replica count that the policies allow."""
     chosen = rules.get("selectPolicy") or "Max"
     if chosen == "Disabled":
         return current

@@ -4,7 +4,7 @@
     custom.metrics.k8s.io      other metrics of pods and other objects, from an aggregated API server
     external.metrics.k8s.io    metrics from outside the cluster, from an aggregated API server
 
-Source of the paths and messages: Kubernetes pkg/controller/podautoscaler/metrics, k8s.io/metrics.
+Upstream, also for the paths and messages: pkg/controller/podautoscaler/metrics, k8s.io/metrics.
 """
 
 from __future__ import annotations
@@ -31,8 +31,9 @@ class MetricsClient:
         self._client = client
 
     async def of_resource(self, namespace: str, selector: str, resource: str, container: str = "") -> dict[str, Sample]:
-        """Returns the "cpu" or "memory" usage by pod name, optionally of one container. Pods without a value are
-        omitted.
+        """Returns the "cpu" or "memory" usage by pod name, optionally of one container.
+
+        Pods without a value are omitted.
         """
         try:
             path = f"{RESOURCES}/namespaces/{quote(namespace)}/pods"
@@ -50,7 +51,7 @@ class MetricsClient:
             raise MetricError(f"unable to get metrics for resource {resource}: {error}") from error
 
     async def of_pods(self, namespace: str, selector: str, metric: str, metric_selector: str) -> dict[str, Sample]:
-        """A custom metric of the pods, by pod name."""
+        """Returns a custom metric of the pods, by pod name."""
         try:
             found = await self._custom(f"namespaces/{quote(namespace)}/pods/*", metric, selector, metric_selector)
         except MetricError as error:
@@ -80,7 +81,7 @@ class MetricsClient:
         return milli_value(found[0]["value"])
 
     async def of_external(self, namespace: str, metric: str, selector: str) -> int:
-        """The sum of the values of an external metric."""
+        """Returns the sum of the values of an external metric."""
         path = f"{EXTERNAL}/namespaces/{quote(namespace)}/{quote(metric)}"
         found = await self._items("external", self._client.raw(path, query={"labelSelector": selector}))
         return sum(milli_value(each["value"]) for each in found)
@@ -89,8 +90,8 @@ class MetricsClient:
         try:
             group = await self._client.raw(CUSTOM)
         except StatusError as error:
-            why = "no custom metrics API (custom.metrics.k8s.io) registered" if error.code == 404 else error.message
-            raise MetricError(f"unable to fetch metrics from custom metrics API: {why}") from error
+            detail = "no custom metrics API (custom.metrics.k8s.io) registered" if error.code == 404 else error.message
+            raise MetricError(f"unable to fetch metrics from custom metrics API: {detail}") from error
         query = {"labelSelector": selector, "metricLabelSelector": metric_selector}
         version = group["preferredVersion"]["version"]
         return await self._items("custom", self._client.raw(f"{CUSTOM}/{version}/{path}/{quote(metric)}", query=query))

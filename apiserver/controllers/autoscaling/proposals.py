@@ -24,7 +24,7 @@ from apiserver.objects.meta import format_quantity, go_label_selector, label_sel
 
 
 class ScaleTarget(NamedTuple):
-    """The workload that is scaled, and where its metrics come from."""
+    """The workload that is scaled, and the source of its metrics."""
 
     namespace: str
     load: ScaledWorkload
@@ -33,7 +33,7 @@ class ScaleTarget(NamedTuple):
     # The pod selector, as a string.
     selector: str
     metrics_client: MetricsClient
-    # (apiVersion, kind) → the resource's names. Raises MetricError.
+    # Returns the resource for an apiVersion and kind. Raises MetricError.
     find_resource: Callable[[str, str], Awaitable[ResourceName]]
 
 
@@ -60,15 +60,15 @@ async def propose(target: ScaleTarget, metric: Object) -> MetricProposal | Faile
     source = metric[field]
     if kind in ("Resource", "ContainerResource"):
         where = f"{source['container']} container" if kind == "ContainerResource" else f"{source['name']} resource"
-        about = f"{where} metric value"
+        description = f"{where} metric value"
     elif kind == "External":
-        about = f"{source['metric']['name']} external metric value"
+        description = f"{source['metric']['name']} external metric value"
     else:
-        about = f"{kind.lower()} metric value"
+        description = f"{kind.lower()} metric value"
     try:
         proposal, name, identity = await _PROPOSALS[kind](target, source)
     except MetricError as error:
-        return FailedMetric(f"FailedGet{kind}Metric", str(error), f"failed to get {about}: {error}")
+        return FailedMetric(f"FailedGet{kind}Metric", str(error), f"failed to get {description}: {error}")
     wanted = source["target"]
     family = "BinarySI" if identity.get("name") == "memory" else "DecimalSI"
     usage = format_quantity(Decimal(proposal.usage).scaleb(-3), family)
@@ -79,7 +79,7 @@ async def propose(target: ScaleTarget, metric: Object) -> MetricProposal | Faile
 
 
 _Proposed = tuple[Proposal, str, Object]
-"""(the proposal, the metric's name for users, the fields that identify it in the status)"""
+"""A proposal, the metric's display name, and the fields that identify the metric in the status."""
 
 
 async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
@@ -87,17 +87,17 @@ async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
     container = source.get("container", "")
     wanted = source["target"]
     identity = {"name": resource, **({"container": container} if container else {})}
-    what = "usage" if "averageValue" in wanted else "utilization"
+    measure = "usage" if "averageValue" in wanted else "utilization"
     try:
         samples = await target.metrics_client.of_resource(target.namespace, target.selector, resource, container)
-        if what == "usage":
+        if measure == "usage":
             average = milli_value(wanted["averageValue"])
             proposal = by_average(target.load, samples, average, is_cpu=resource == "cpu")
             return proposal, f"{resource} resource", identity
         percent = wanted["averageUtilization"]
         proposal = by_utilization(target.load, samples, resource, percent, container=container)
     except MetricError as error:
-        raise MetricError(f"failed to get {resource} {what}: {error}") from error
+        raise MetricError(f"failed to get {resource} {measure}: {error}") from error
     kind = f"{resource} container resource" if container else f"{resource} resource"
     return proposal, f"{kind} utilization (percentage of request)", identity
 
@@ -133,8 +133,8 @@ async def _propose_external(target: ScaleTarget, source: Object) -> _Proposed:
         usage = await target.metrics_client.of_external(target.namespace, metric["name"], _selector_query(selector))
     except MetricError as error:
         where = f"{target.namespace}/{metric['name']}/{go_label_selector(selector)}"
-        text = f"failed to get {metric['name']} external metric: unable to get external metric {where}: {error}"
-        raise MetricError(text) from error
+        message = f"failed to get {metric['name']} external metric: unable to get external metric {where}: {error}"
+        raise MetricError(message) from error
     return (
         _propose_value(target, source["target"], usage),
         f"external metric {metric['name']}({go_label_selector(selector)})",
@@ -152,7 +152,7 @@ _PROPOSALS: Mapping[str, Callable[[ScaleTarget, Object], Awaitable[_Proposed]]] 
 
 
 def _is_total(wanted: Object) -> bool:
-    """Whether the target is the metric's total value, not its average per pod."""
+    """Returns whether the target is the metric's total value, not its average per pod."""
     return "value" in wanted and wanted["type"] == "Value"
 
 
@@ -163,5 +163,5 @@ def _propose_value(target: ScaleTarget, wanted: Object, usage: int) -> Proposal:
 
 
 def _selector_query(selector: Object | None) -> str:
-    """The selector for a query; "" if there is none."""
+    """Returns the selector as a query parameter, or "" if there is none."""
     return str(label_selector_of(selector)) if selector else ""

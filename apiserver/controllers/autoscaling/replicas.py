@@ -1,11 +1,11 @@
 """The HPA's replica calculator: computes the desired replica count for one metric. Values are in milli-units.
 
-    usage ÷ target = ratio ──► about 1: as many as there are
+    usage ÷ target = ratio ──► about 1: no change
                           └──► else: ratio × pods, rounded up
 
-Pods that have no sample, or have just started, are left out first. If the others call for fewer pods, each pod without a sample
-is then assumed to use exactly its target; if they call for more, the pods left out are assumed to use nothing. If that reverses
-the direction, the number stays as it is.
+Pods that have no sample or have just started are excluded at first. For a scale-down, each pod without a sample is
+then assumed to use exactly its target. For a scale-up, the excluded pods are assumed to use nothing. If that reverses
+the direction, the replica count stays the same.
 
 Upstream, also for the messages: pkg/controller/podautoscaler/replica_calculator.go.
 """
@@ -20,14 +20,14 @@ from apiserver.client import Object, Objects, find_condition, is_deleting, is_re
 from apiserver.controllers.pods import long_running_containers
 from apiserver.objects.meta import milli_value, parse_time
 
-START_S = 300.0
+CPU_INITIALIZATION_S = 300.0
 """The CPU initialization period: an unready pod's CPU usage is ignored for up to this many seconds."""
-FIRST_READY_S = 30.0
-"""A pod that became unready within this time after its start was never ready."""
+INITIAL_READINESS_S = 30.0
+"""The initial readiness delay, in seconds. A pod that became unready this soon after its start was never ready."""
 
 
 class MetricError(Exception):
-    """A metric cannot be read, or no number of pods follows from it. The message is for users."""
+    """A metric cannot be read, or no replica count can be computed from it. The message is shown to users."""
 
 
 class Sample(NamedTuple):
@@ -39,7 +39,7 @@ class Sample(NamedTuple):
 
 
 class Tolerance(NamedTuple):
-    """How far a ratio may be above and below 1 before the number of pods changes."""
+    """The allowed deviation of the usage ratio from 1, upwards and downwards, before the replica count changes."""
 
     up: float = 0.1
     down: float = 0.1
@@ -128,11 +128,12 @@ def _by_pods(
     *,
     is_cpu: bool,
 ) -> Proposal:
-    """Proposes replicas from per-pod samples. `measure` aggregates values by pod name; `target_of` gives a pod's
-    target.
+    """Proposes replicas from per-pod samples.
+
+    `measure` aggregates values by pod name. `target_of` returns a pod's target.
     """
     _check_pods(load)
-    counted, starting, missing = _sort(load, samples, is_cpu=is_cpu)
+    counted, starting, missing = _group_pods(load, samples, is_cpu=is_cpu)
     values = {name: samples[name].value for name in counted}
     if not values:
         raise MetricError("did not receive metrics for targeted pods (pods might be unready)")
@@ -151,10 +152,10 @@ def _by_pods(
     return unchanged._replace(replicas=replicas)
 
 
-def _sort(
+def _group_pods(
     load: ScaledWorkload, samples: Mapping[str, Sample], *, is_cpu: bool
 ) -> tuple[list[str], list[str], list[str]]:
-    """The names of pods that count, that are starting, and that have no sample. Terminating and failed pods are omitted."""
+    """Returns the names of the counted, starting and unsampled pods. Terminating and failed pods are omitted."""
     counted: list[str] = []
     starting: list[str] = []
     missing: list[str] = []
@@ -178,9 +179,9 @@ def _is_starting(pod: Object, sample: Sample, now_s: float) -> bool:
     if ready is None or not started:
         return True
     started_s, changed_s = parse_time(started), parse_time(ready.get("lastTransitionTime") or started)
-    if started_s + START_S > now_s:
+    if started_s + CPU_INITIALIZATION_S > now_s:
         return ready["status"] == "False" or sample.at_s < changed_s + sample.window_s
-    return ready["status"] == "False" and started_s + FIRST_READY_S > changed_s
+    return ready["status"] == "False" and started_s + INITIAL_READINESS_S > changed_s
 
 
 def _check_pods(load: ScaledWorkload) -> None:
@@ -189,7 +190,7 @@ def _check_pods(load: ScaledWorkload) -> None:
 
 
 def _requested(pod: Object, resource: str, container: str) -> int:
-    """The sum of the requests of the pod's containers. container: only this one; "": all. Raises MetricError."""
+    """Returns the pod's requests for a resource, of one container or ("") of all. Raises MetricError."""
     total = 0
     for each in long_running_containers(pod):
         if container in ("", each["name"]):

@@ -32,7 +32,7 @@ __all__ = ["Cloud", "Instance", "CloudRoute", "cloud_controllers"]
 
 
 def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], Controller]]:
-    """The controllers that cloud-controller-manager runs, by its names, for `ControllerManager(others=…)`."""
+    """Returns the cloud-controller-manager's controllers by their upstream names, for `ControllerManager`."""
     return {
         "cloud-node-controller": partial(CloudNodeController, cloud=cloud),
         "cloud-node-lifecycle-controller": partial(CloudNodeLifecycleController, cloud=cloud),

@@ -1,6 +1,8 @@
 """The cloud provider interface. To support another cloud, implement `Cloud`.
 
-Methods must be idempotent. One that raises is retried later. Upstream: k8s.io/cloud-provider, cloud.go.
+Methods must be idempotent. One that raises is retried later.
+
+Upstream: k8s.io/cloud-provider, cloud.go.
 """
 
 from __future__ import annotations
@@ -29,24 +31,24 @@ class Instance(NamedTuple):
 
 
 class CloudRoute(NamedTuple):
-    """Sends packets for the addresses in `pod_range` (CIDR) to a node."""
+    """A route that sends packets for the CIDR `pod_range` to a node."""
 
     node: str
     pod_range: str
 
 
 class Cloud(Protocol):
-    """A cloud provider. Its route methods are called only if `has_routes` says that pod traffic needs cloud routes."""
+    """A cloud provider. Its route methods are called only if `has_routes` is true."""
 
     has_routes: bool = False
 
     async def find_instance(self, node: Object) -> Instance | None:
-        """The instance of a node, by spec.providerID if the node has one, else by its name; None if it was deleted."""
+        """Returns a node's instance, or None if it was deleted. Looks it up by spec.providerID if set, else by name."""
 
     async def ensure_load_balancer(self, service: Object, nodes: Sequence[Object]) -> list[Object]:
-        """Creates or changes the load balancer of a Service, which leads to its node ports on these nodes.
+        """Creates or updates a Service's load balancer, which forwards to its node ports on these nodes.
 
-        Returns where it is reached: the entries of status.loadBalancer.ingress.
+        Returns the entries of status.loadBalancer.ingress.
         """
 
     async def delete_load_balancer(self, service: Object) -> None:

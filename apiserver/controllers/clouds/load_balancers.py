@@ -1,7 +1,9 @@
 """The service controller: manages the cloud load balancer of each Service of type LoadBalancer.
 
 A finalizer keeps a deleted Service until its load balancer is deleted. Services with a loadBalancerClass are left to other
-controllers. Upstream: k8s.io/cloud-provider, controllers/service.
+controllers.
+
+Upstream: k8s.io/cloud-provider, controllers/service.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 
 
 class LoadBalancerController(Controller):
-    """Keys are Services."""
+    """Ensures and deletes cloud load balancers. Queue keys are Services."""
 
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context, base_delay_s=5.0, max_delay_s=300.0)
@@ -25,51 +27,51 @@ class LoadBalancerController(Controller):
         self._recorder = context.recorder("service-controller")
         self._services = context.informers.informer(SERVICES)
         self._nodes = context.informers.informer(NODES)
-        self._balanced: dict[str, tuple[Object, list[str]]] = {}
+        self._synced: dict[str, tuple[Object, list[str]]] = {}
         self._services.add_handler(on_change=self.enqueue)
         self._nodes.add_handler(on_change=self._nodes_changed, on_delete=self._nodes_changed)
 
     def _nodes_changed(self, node: Object) -> None:
-        for key in self._balanced:
+        for key in self._synced:
             self.queue.add(key)
 
     async def reconcile(self, key: str) -> None:
         service = self._services.store.find(key)
         if service is None:
-            self._balanced.pop(key, None)
+            self._synced.pop(key, None)
             return
-        is_kept = FINALIZER in (service["metadata"].get("finalizers") or ())
+        has_finalizer = FINALIZER in (service["metadata"].get("finalizers") or ())
         if _wants_balancer(service):
-            if not is_kept:
+            if not has_finalizer:
                 await set_finalizer(self._client, SERVICES, service, FINALIZER, present=True)
                 return  # the change causes another reconcile
             await self._ensure(key, service)
-        elif is_kept:
+        elif has_finalizer:
             await self._delete(key, service)
 
     async def _ensure(self, key: str, service: Object) -> None:
-        nodes = sorted(filter(_takes_traffic, self._nodes.list()), key=lambda node: node["metadata"]["name"])
+        nodes = sorted(filter(_is_backend, self._nodes.list()), key=lambda node: node["metadata"]["name"])
         wanted = service["spec"], [node["metadata"]["name"] for node in nodes]
-        if self._balanced.get(key) == wanted:
+        if self._synced.get(key) == wanted:
             return
-        if key not in self._balanced:
+        if key not in self._synced:
             self._recorder.event(service, "Normal", "EnsuringLoadBalancer", "Ensuring load balancer")
         try:
             ingress = await self._cloud.ensure_load_balancer(service, nodes)
         except Exception as error:
-            text = f"Error syncing load balancer: failed to ensure load balancer: {error}"
-            self._recorder.event(service, "Warning", "SyncLoadBalancerFailed", text)
+            message = f"Error syncing load balancer: failed to ensure load balancer: {error}"
+            self._recorder.event(service, "Warning", "SyncLoadBalancerFailed", message)
             raise
         if (service["status"].get("loadBalancer") or {}).get("ingress") != ingress:
             await self._update_status(SERVICES, service, {**service["status"], "loadBalancer": {"ingress": ingress}})
-        if key not in self._balanced:
+        if key not in self._synced:
             self._recorder.event(service, "Normal", "EnsuredLoadBalancer", "Ensured load balancer")
-        self._balanced[key] = wanted
+        self._synced[key] = wanted
 
     async def _delete(self, key: str, service: Object) -> None:
         self._recorder.event(service, "Normal", "DeletingLoadBalancer", "Deleting load balancer")
         await self._cloud.delete_load_balancer(service)
-        self._balanced.pop(key, None)
+        self._synced.pop(key, None)
         if (service["status"].get("loadBalancer") or {}).get("ingress"):
             patch = {"status": {"loadBalancer": {"ingress": None}}}
             metadata = service["metadata"]
@@ -83,7 +85,7 @@ def _wants_balancer(service: Object) -> bool:
     return spec.get("type") == "LoadBalancer" and not spec.get("loadBalancerClass") and not is_deleting(service)
 
 
-def _takes_traffic(node: Object) -> bool:
-    """Whether the node is a load balancer backend. Unready nodes are, because their pods may still respond."""
+def _is_backend(node: Object) -> bool:
+    """Returns whether the node is a load balancer backend. Unready nodes are, since their pods may still respond."""
     is_excluded = EXCLUDED in (node["metadata"].get("labels") or {})
     return not is_deleting(node) and not is_excluded and find_condition(node, "Ready") is not None

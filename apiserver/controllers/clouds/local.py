@@ -2,6 +2,8 @@
 
 A load balancer has an address of its own, such as 127.0.1.1. It listens on the Service's ports, and also on their node ports,
 because ordinary users may not listen on ports below 1024: a Service on port 80 is then reached at http://127.0.1.1:NODEPORT.
+
+Upstream: an implementation of `Interface` in k8s.io/cloud-provider.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ class Balancer(NamedTuple):
     """A load balancer: its loopback address, and the Service's cluster IP and (port, node port or 0, protocol) tuples."""
 
     address: str
-    leads_to: tuple[str, Ports]
+    target: tuple[str, Ports]
     servers: Sequence[asyncio.Server | asyncio.BaseTransport]
 
 
@@ -80,29 +82,29 @@ class LocalCloud(Cloud):
         The Service distributes the connections to pods, so `nodes` is unused.
         """
         uid, cluster_ip = service["metadata"]["uid"], service["spec"]["clusterIP"]
-        leads_to = cluster_ip, self._read_ports(service)
+        target = cluster_ip, self._read_ports(service)
         before = self._balancers.get(uid)
-        if before is None or before.leads_to != leads_to:
+        if before is None or before.target != target:
             self._close(uid)
-            address, sockets = _listen(leads_to[1], before.address if before is not None else "")
+            address, sockets = _listen(target[1], before.address if before is not None else "")
             servers = [
-                await forward(opened, cluster_ip, port, self._reach, self._connect_datagrams)
+                await forward(opened, cluster_ip, port, self._connect_with_retry, self._connect_datagrams)
                 for opened, port in sockets
             ]
-            self._balancers[uid] = Balancer(address, leads_to, servers)
+            self._balancers[uid] = Balancer(address, target, servers)
         return [{"ip": self._balancers[uid].address, "ipMode": "Proxy"}]
 
     def _read_ports(self, service: Object) -> Ports:
-        known = ("TCP",) if self._connect_datagrams is None else ("TCP", "UDP")
+        protocols = ("TCP",) if self._connect_datagrams is None else ("TCP", "UDP")
         ports = [
             (each["port"], each.get("nodePort", 0), each.get("protocol", "TCP")) for each in service["spec"]["ports"]
         ]
-        return tuple(port for port in ports if port[2] in known)
+        return tuple(port for port in ports if port[2] in protocols)
 
     async def delete_load_balancer(self, service: Object) -> None:
         self._close(service["metadata"]["uid"])
 
-    async def _reach(self, address: str, port: int) -> Connection:
+    async def _connect_with_retry(self, address: str, port: int) -> Connection:
         """Connects to a Service, and retries refused connections for three seconds. Raises OSError."""
         for delay in RETRY_AFTER_S:
             with suppress(ConnectionRefusedError):
@@ -117,7 +119,10 @@ class LocalCloud(Cloud):
 
 
 def _listen(ports: Ports, wanted: str) -> tuple[str, list[tuple[socket.socket, int]]]:
-    """Returns the first address where all ports are free, and (open socket, the Service's port) for each. Raises OSError."""
+    """Listens on the first address where all ports are free.
+
+    Returns the address, and a (socket, Service port) pair for each socket. Raises OSError.
+    """
     for address in _addresses(wanted):
         with ExitStack() as opened, suppress(OSError):
             sockets = []
@@ -141,12 +146,16 @@ def _addresses(wanted: str) -> Iterator[str]:
 
 
 class LocalInstanceController(Controller):
-    """Starts and stops real nodes on the local host. Keys are nodes.
+    """Starts and stops real nodes on the local host. Queue keys are node names.
 
     kubectl create -f node.yaml     starts the node, if spec.providerID is local://NAME
     kubectl delete node NAME        stops the node; controllers replace its pods on other nodes
 
-    instances: names of the running nodes. start, end: functions that start and stop a node by its name.
+    Args:
+        context: The client, informers and clock.
+        instances: The names of the running nodes.
+        start: Starts a node, given its name.
+        stop: Stops a node, given its name.
     """
 
     workers = 4
@@ -156,19 +165,19 @@ class LocalInstanceController(Controller):
         context: ControllerContext,
         instances: Container[str],
         start: Callable[[str], object],
-        end: Callable[[str], Awaitable[object]],
+        stop: Callable[[str], Awaitable[object]],
     ) -> None:
         super().__init__(context)
         self._instances = instances
         self._start = start
-        self._end = end
+        self._stop = stop
         self._nodes = context.informers.informer(NODES)
         self._nodes.add_handler(on_add=self.enqueue, on_delete=self.enqueue)
 
     async def reconcile(self, key: str) -> None:
         node = self._nodes.get(key)
         if node is None:
-            await self._end(key)
+            await self._stop(key)
             await self._delete_pods(key)
         elif node["spec"].get("providerID") == SCHEME + key and key not in self._instances:
             self._start(key)

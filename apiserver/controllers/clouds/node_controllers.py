@@ -1,6 +1,7 @@
 """The cloud node controllers: initialize nodes from their instances, and delete nodes whose instance is gone.
 
 A kubelet registers its node with the taint UNINITIALIZED, which keeps pods away until the node has the data of its instance.
+
 Upstream: k8s.io/cloud-provider, controllers/node and controllers/nodelifecycle.
 """
 
@@ -18,7 +19,7 @@ CHECK_S = 5.0
 
 
 class CloudNodeController(ObjectController):
-    """Gives new nodes their provider id, labels and addresses, then removes the taint."""
+    """Sets the provider ID, labels and addresses of new nodes, then removes the taint UNINITIALIZED."""
 
     resource = NODES
     workers = 4
@@ -43,7 +44,7 @@ class CloudNodeController(ObjectController):
 class CloudNodeLifecycleController(ObjectController):
     """Deletes nodes whose instance is gone, and taints those whose instance is shut down.
 
-    Asks the cloud only for nodes that are not ready, every CHECK_S.
+    It queries the cloud every CHECK_S, and only for nodes that are not ready.
     """
 
     resource = NODES
@@ -62,8 +63,8 @@ class CloudNodeLifecycleController(ObjectController):
             return
         instance = await self._cloud.find_instance(node)
         if instance is None:
-            text = f"Deleting node {key} because it does not exist in the cloud provider"
-            self._recorder.event(node, "Normal", "DeletingNode", text)
+            message = f"Deleting node {key} because it does not exist in the cloud provider"
+            self._recorder.event(node, "Normal", "DeletingNode", message)
             with ignoring("NotFound"):
                 await self._client.delete(NODES, key)
         elif instance.is_running == (SHUT_DOWN in _taint_keys(node)):

@@ -17,7 +17,7 @@ CHECK_S = 10.0
 
 
 class RouteController(Controller):
-    """The only key is ALL. All routes are compared together, when a node is added or deleted and every CHECK_S."""
+    """Syncs all routes every CHECK_S, and when a node is added or deleted. The only queue key is ALL."""
 
     workers = 1
 
@@ -47,7 +47,7 @@ class RouteController(Controller):
             await self._mark_available(name)
 
     async def _mark_available(self, name: str) -> None:
-        """Sets the condition NetworkUnavailable to False, so that the node gets pods."""
+        """Sets the condition NetworkUnavailable to False, so that pods can be scheduled on the node."""
         node = self._nodes.get(name)
         if node is None or (find_condition(node, "NetworkUnavailable") or {}).get("status") == "False":
             return

@@ -1,6 +1,8 @@
 """The cloud provider for simulated nodes. It gives each LoadBalancer Service an address where nothing listens.
 
 It runs in the controller manager, but writes with the user agent of cloud-controller-manager, as other providers do.
+
+Upstream: an implementation of `Interface` in k8s.io/cloud-provider.
 """
 
 from __future__ import annotations
@@ -14,12 +16,12 @@ from apiserver.controllers.clouds.interface import Cloud, Instance
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
 
 ADDRESSES = IPv4Network("192.0.2.0/24")
-"""Reserved for documentation (RFC 5737), so that the addresses belong to nobody."""
+"""The address pool. It is reserved for documentation (RFC 5737), so no real host uses it."""
 USER_AGENT = "cloud-controller-manager/kvcluster"
 
 
 def simulated_cloud() -> dict[str, Callable[[ControllerContext], Controller]]:
-    """Returns the provider's controllers, for `ControllerManager(others=…)`."""
+    """Returns the provider's controllers by name, for `ControllerManager`."""
 
     def build(context: ControllerContext) -> Controller:
         own = context.acting_as(USER_AGENT)
@@ -33,29 +35,29 @@ class SimulatedCloud(Cloud):
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._given: dict[str, str] = {}  # by the keys of Services
+        self._allocated: dict[str, str] = {}  # by Service key
 
     async def find_instance(self, node: Object) -> Instance | None:
         return Instance(f"simulated://{node['metadata']['name']}")
 
     async def ensure_load_balancer(self, service: Object, nodes: Sequence[Object]) -> list[Object]:
-        """The address is spec.loadBalancerIP, or the first free one. Raises RuntimeError if there is none."""
+        """Assigns spec.loadBalancerIP, or else the first free address. Raises RuntimeError if none is free."""
         key, wanted = key_of(service), service["spec"].get("loadBalancerIP")
         if wanted:
             return [{"ip": wanted}]
-        if key not in self._given:
+        if key not in self._allocated:
             services, _ = await self._client.list_all("services")
             held = {key_of(each): _address_of(each) for each in services}
-            used = {*held.values(), *self._given.values()}
+            used = {*held.values(), *self._allocated.values()}
             free = (str(address) for address in ADDRESSES.hosts() if str(address) not in used)
             address = held.get(key) or next(free, "")
             if not address:
                 raise RuntimeError(f"all addresses of {ADDRESSES} are in use")
-            self._given[key] = address
-        return [{"ip": self._given[key]}]
+            self._allocated[key] = address
+        return [{"ip": self._allocated[key]}]
 
     async def delete_load_balancer(self, service: Object) -> None:
-        self._given.pop(key_of(service), None)
+        self._allocated.pop(key_of(service), None)
 
 
 def _address_of(service: Object) -> str:

@@ -198,12 +198,12 @@ async def test_pods_may_stay_if_the_last_node_stops_too(world):
 def test_large_unhealthy_zones_evict_at_the_secondary_rate():
     zones = Zones()
     for number in range(60):
-        zones.note(f"node-{number}", (), is_ready=number < 20)
-    zones.note("elsewhere", (("topology.kubernetes.io/zone", "b"),), is_ready=False)
+        zones.update(f"node-{number}", (), is_ready=number < 20)
+    zones.update("elsewhere", (("topology.kubernetes.io/zone", "b"),), is_ready=False)
     assert [zones.evict(f"node-{number}", 1000.0) for number in (20, 21)] == [0.0, 100.0]
     assert zones.evict("elsewhere", 1000.0) == 0.0, "the other zone can take the pods"
-    assert len(zones.note("node-20", (), is_ready=True)) == 0
-    assert len(zones.forget("node-0")) == 0
+    assert len(zones.update("node-20", (), is_ready=True)) == 0
+    assert len(zones.remove("node-0")) == 0
 
 
 async def test_a_manually_created_node_gets_the_deprecated_beta_labels(world):

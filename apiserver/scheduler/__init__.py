@@ -1,4 +1,4 @@
-"""The scheduler (upstream: kube-scheduler), and the public API for authors of scheduler plugins.
+"""The scheduler, and the public API for authors of scheduler plugins.
 
 A plugin implements one or more extension points, such as `FilterPlugin` or `ScorePlugin`, and is listed in a
 `SchedulerConfig`. Import all names from this module; its submodules are internal.
@@ -6,6 +6,8 @@ A plugin implements one or more extension points, such as `FilterPlugin` or `Sco
 To understand the code, read framework.py and extension_points.py first, then cycle.py (the scheduling cycle), queue.py
 and cache.py (with state diagrams) and scheduler.py (the main loop). The scheduler is an API client, and works with any
 Kubernetes API server.
+
+Upstream: pkg/scheduler, which kube-scheduler runs.
 """
 
 from __future__ import annotations

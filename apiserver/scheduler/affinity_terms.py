@@ -20,7 +20,7 @@ class AffinityTerm(NamedTuple):
     """A parsed term of inter-pod affinity or anti-affinity."""
 
     is_anti: bool
-    # 1 to 100 for a preference, negative for anti-affinity; 0 if the term is required.
+    # The weight is 1 to 100 for a preferred term, negated for anti-affinity, and 0 for a required term.
     weight: int
     topology_key: str
     # Selects the other pods.
@@ -30,7 +30,7 @@ class AffinityTerm(NamedTuple):
     namespace_selector: LabelSelector | None
 
     def matches(self, namespace: str, labels: Mapping[str, str], namespace_labels: NamespaceLabels) -> bool:
-        """Whether the term selects a pod with these labels."""
+        """Returns whether the term selects a pod with these labels."""
         if namespace not in self.namespaces:
             of_namespace = self.namespace_selector
             if of_namespace is None or not of_namespace.matches(namespace_labels.get(namespace)):
@@ -39,21 +39,22 @@ class AffinityTerm(NamedTuple):
 
 
 def _parse(term: dict[str, Any], namespace: str, is_anti: bool, weight: int) -> AffinityTerm:
-    chosen = term.get("namespaceSelector")
+    namespace_selector = term.get("namespaceSelector")
     names = tuple(term.get("namespaces") or ())
-    if not names and chosen is None:
+    if not names and namespace_selector is None:
         names = (namespace,)
     return AffinityTerm(
         is_anti, -weight if is_anti else weight, term.get("topologyKey", ""),
-        label_selector_of(term.get("labelSelector")), names, None if chosen is None else label_selector_of(chosen),
+        label_selector_of(term.get("labelSelector")), names,
+        None if namespace_selector is None else label_selector_of(namespace_selector),
     )  # fmt: skip
 
 
 def affinity_terms(affinity: dict[str, Any], namespace: str) -> tuple[AffinityTerm, ...]:
-    """All terms of a pod in this namespace."""
+    """Returns all affinity and anti-affinity terms of a pod in this namespace."""
     terms = []
-    for kind, is_anti in (("podAffinity", False), ("podAntiAffinity", True)):
-        rules = affinity.get(kind) or {}
+    for field, is_anti in (("podAffinity", False), ("podAntiAffinity", True)):
+        rules = affinity.get(field) or {}
         terms += [_parse(term, namespace, is_anti, 0) for term in rules.get(REQUIRED) or ()]
         for each in rules.get(PREFERRED) or ():
             terms.append(_parse(each.get("podAffinityTerm") or {}, namespace, is_anti, int(each.get("weight") or 0)))

@@ -10,6 +10,7 @@ bound. The watch confirms this; if the binding fails, the assumption is forgotte
 
 A pod is on one node at most. The watch overrides an assumption. Pods of an unknown node are kept until the node appears.
 The cache records every change, so that candidates.py can update its results for the changed nodes only.
+
 Upstream: pkg/scheduler/backend/cache.
 """
 
@@ -23,7 +24,8 @@ from apiserver.scheduler.node_info import NodeInfo, is_same_for_plugins
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MIN_CHANGES = 10
-"""The change log keeps at least this many entries, or one per node. Beyond that, evaluating all nodes is cheaper."""
+"""The minimum length of the change log. It keeps one entry per node; beyond that, a full scan is cheaper.
+"""
 MAX_PRIORITY = 2**31 - 1
 
 
@@ -66,13 +68,13 @@ class Cache:
         """The number of changes so far."""
         return self._dropped + len(self._changes)
 
-    def remembers(self, position: int) -> bool:
-        """Whether the change log still reaches back to this position."""
+    def retains(self, position: int) -> bool:
+        """Returns whether the change log still reaches back to this position."""
         return position >= self._dropped
 
     def changes_since(self, position: int) -> list[NodeChange] | None:
         """Returns the changes after a position, or None if the log no longer reaches back to it."""
-        return self._changes[position - self._dropped :] if self.remembers(position) else None
+        return self._changes[position - self._dropped :] if self.retains(position) else None
 
     def _record(self, change: NodeChange) -> None:
         self._changes.append(change)
@@ -143,7 +145,7 @@ class Cache:
         self._replace(pod.node_name, known, pod)
 
     def assume(self, pod: PodInfo, node_name: str) -> None:
-        """Counts the pod on the node before the API server knows. Raises ValueError if it is on a node already."""
+        """Counts the pod on the node before it is bound. Raises ValueError if it is on a node already."""
         if pod.key in self._pods:
             raise ValueError(f"pod {pod.name} is on {self.node_of(pod.key)} already")
         self._assumed[pod.key] = node_name
@@ -188,7 +190,7 @@ class Cache:
             del self._owners[pod.owner]
 
     def has_pods_of(self, owner: str) -> bool:
-        """Whether any pod of the owner with this UID is assigned to a node."""
+        """Returns whether any pod of the owner with this UID is assigned to a node."""
         return owner in self._owners
 
     @property
@@ -212,10 +214,10 @@ class Cache:
                 del self.nominated[node_name]
 
     def nominated_node(self, key: PodKey) -> str:
-        """The node for which the pod is nominated, or ""."""
+        """Returns the node for which the pod is nominated, or ""."""
         return self._nominations.get(key, "")
 
-    # ---- where pods are ----
+    # ---- pod lookups ----
 
     def node_of(self, key: PodKey) -> str | None:
         pod = self._pods.get(key)

@@ -15,6 +15,8 @@ For example, two equivalent pods request 1 CPU each. The nodes a and b have 4 fr
                             a and b are equally good; b is chosen at random
     second pod   catch_up   b: 181                         groups {(): {187: a, 181: b}}
                             a is chosen; only b, which has changed, was scored again
+
+Upstream has no counterpart: pkg/scheduler/schedule_one.go filters and scores the nodes anew for each pod.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ class Bucket(dict[str, int]):
         self.names.append(name)
 
     def remove(self, name: str) -> None:
-        """Moves the last name to the index of the removed one."""
+        """Removes a name, and moves the last name to its index."""
         index, last = self.pop(name), self.names.pop()
         if last != name:
             self.names[index] = last
@@ -149,7 +151,7 @@ class Candidates:
     @property
     def is_outdated(self) -> bool:
         """Whether `catch_up` would return False."""
-        return not self._cache.remembers(self._position)
+        return not self._cache.retains(self._position)
 
     def catch_up(self) -> bool:
         """Updates the results for changed nodes. Returns False if there are so many that a new object is cheaper."""
@@ -225,13 +227,13 @@ class Candidates:
     # ---- results for a group ----
 
     def fitting(self) -> dict[Group, Buckets]:
-        """The groups that pass the filters of the trackers."""
+        """Returns the groups that pass the filters of the trackers."""
         if self.is_local:
             return self.groups
         return {group: buckets for group, buckets in self.groups.items() if self._group_rejection(group) is None}
 
     def count_rejections(self) -> Counter[Status]:
-        """The number of nodes that do not fit, by status."""
+        """Returns the number of infeasible nodes, by status."""
         rejections = self.rejections.copy()
         for group, buckets in self.groups.items():
             status = self._group_rejection(group)
@@ -276,7 +278,7 @@ class Candidates:
         return name, {value: check_score(name, value, score) * weight for value, score in scores.items()}
 
     def explain(self, node_names: Iterable[str], groups: Mapping[Group, Buckets]) -> dict[str, dict[str, int]]:
-        """The weighted scores of these nodes, by plugin. All of the nodes have to fit."""
+        """Returns the weighted scores of these nodes, by plugin. All of the nodes must be feasible."""
         count = len(self._ratings.normalized) + len(self._trackers)
         by_plugin = [self._score_column(index, groups) for index in range(count)]
         found = {}
@@ -307,10 +309,10 @@ class Candidates:
 
     @property
     def is_local(self) -> bool:
-        """Whether changes of other nodes cannot affect whether a node fits."""
+        """Whether a node's feasibility is independent of changes to other nodes."""
         return not self._filtering
 
     def rejection(self, node_name: str) -> Status | None:
-        """Why the node is excluded; None if it fits."""
+        """Returns the status that excludes the node, or None if it is feasible."""
         result = self._results.get(node_name, NOT_NAMED)
         return result if isinstance(result, Status) else self._group_rejection(result[0])

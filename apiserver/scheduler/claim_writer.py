@@ -1,4 +1,7 @@
-"""Writes the scheduler's decisions to ResourceClaims: `status.allocation` and `status.reservedFor`."""
+"""Writes the scheduler's decisions to ResourceClaims: `status.allocation` and `status.reservedFor`.
+
+Upstream: bindClaim in pkg/scheduler/framework/plugins/dynamicresources/dynamicresources.go.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from apiserver.scheduler.pod_info import PodInfo
 from kvcluster.timing.clock import Clock
 
 ATTEMPTS = 5
-"""The maximum number of attempts of a write that conflicts."""
+"""The maximum number of attempts for a write that fails with a Conflict."""
 
 
 class BindingError(Exception):
@@ -32,7 +35,7 @@ class ClaimWriter:
 
         Raises BindingError.
         """
-        known = allocation_of(claim)
+        cached_allocation = allocation_of(claim)
 
         async def write(claim: Object) -> Object:
             status = claim.get("status") or {}
@@ -46,7 +49,7 @@ class ClaimWriter:
                     **status,
                     "allocation": {"allocationTimestamp": format_time(self._clock.now_s()), **allocation},
                 }
-            elif status.get("allocation") != known:
+            elif status.get("allocation") != cached_allocation:
                 raise BindingError(f"claim {key_of(claim)} got deallocated elsewhere in the meantime")
             if is_reserved_for(claim, pod.pod):
                 return claim
@@ -61,7 +64,7 @@ class ClaimWriter:
         return await self._client.get(CLAIMS, claim["metadata"]["name"], claim["metadata"]["namespace"])
 
     async def _protect(self, claim: Object) -> Object:
-        """Adds the finalizer that keeps a claim while it has devices."""
+        """Adds the finalizer that protects a claim while it has devices."""
         finalizers = claim["metadata"].get("finalizers") or []
         if CLAIM_PROTECTION in finalizers:
             return claim
@@ -76,17 +79,17 @@ class ClaimWriter:
 
     async def deallocate(self, claim: Object) -> None:
         """Frees the devices of a claim that no other pod uses."""
-        rest = {
+        kept = {
             name: value
             for name, value in claim["status"].items()
             if name not in ("allocation", "reservedFor", "devices")
         }
-        await self._client.update_status(CLAIMS, {**claim, "status": rest})
+        await self._client.update_status(CLAIMS, {**claim, "status": kept})
 
     async def note_extended(self, claim: Object, mappings: list[Object], pod: PodInfo) -> None:
         """Records in the pod's status which ResourceClaim backs its extended resources."""
-        noted = {"resourceClaimName": claim["metadata"]["name"], "requestMappings": mappings}
-        patch = {"status": {"extendedResourceClaimStatus": noted}}
+        claim_status = {"resourceClaimName": claim["metadata"]["name"], "requestMappings": mappings}
+        patch = {"status": {"extendedResourceClaimStatus": claim_status}}
         await self._client.patch_status("pods", pod.key.name, patch, pod.key.namespace)
 
     async def create(self, claim: Object) -> Object:
@@ -96,8 +99,8 @@ class ClaimWriter:
         """Deletes a ResourceClaim that this scheduler created, even if it is still allocated."""
 
         async def write(claim: Object) -> Object:
-            rest = [each for each in claim["metadata"].get("finalizers") or () if each != CLAIM_PROTECTION]
-            return await self._client.update(CLAIMS, _with_finalizers(claim, rest))
+            kept = [each for each in claim["metadata"].get("finalizers") or () if each != CLAIM_PROTECTION]
+            return await self._client.update(CLAIMS, _with_finalizers(claim, kept))
 
         claim = await self._retry(claim, write)
         await self._client.delete(CLAIMS, claim["metadata"]["name"], claim["metadata"]["namespace"])

@@ -19,7 +19,7 @@
           - name: examples.zone_sticky:ZoneSticky
             args: {zone: zone-a}                          # keyword arguments of the class
           - name: NodeResourcesFit
-            args: {scoringStrategy: {type: MostAllocated}}   # those of kube-scheduler
+            args: {scoringStrategy: {type: MostAllocated}}   # as in kube-scheduler
 
 `plugins` may also name single extension points, such as `score: {disabled: [{name: ImageLocality}]}`. A plugin that is enabled
 for one point is used for all points that it implements. The fields in IGNORED_FIELDS are ignored; any other field is an error.
@@ -55,7 +55,7 @@ POINT_NAMES = {
     "preBind": "pre_bind", "bind": "bind", "postBind": "post_bind",
 }  # fmt: skip
 IGNORED_FIELDS = ("parallelism", "percentageOfNodesToScore", "leaderElection", "clientConnection")
-"""Settings of kube-scheduler that do not affect its decisions, or that are command-line flags of this scheduler."""
+"""The kube-scheduler settings that do not affect its decisions, or that are command-line flags of this scheduler."""
 
 
 class ProfileConfig(NamedTuple):
@@ -67,6 +67,10 @@ class ProfileConfig(NamedTuple):
         disabled: The names of default plugins to disable, or "*" for all.
         args: The keyword arguments of plugins, by plugin name.
         left_out: Plugins to disable at single extension points, as (extension point, plugin name or "*").
+
+    Example:
+
+        profile = ProfileConfig(name="batch-scheduler", disabled=("PodTopologySpread",))
     """
 
     name: str = "default-scheduler"
@@ -113,32 +117,32 @@ class SchedulerConfig(NamedTuple):
         return show_changes(self)
 
 
-def _names(where: str, value: Any) -> list[dict[str, Any]]:
+def _names(path: str, value: Any) -> list[dict[str, Any]]:
     if not isinstance(value, list):
-        raise PluginError(f"{where}: expected a list, got {type(value).__name__}")
+        raise PluginError(f"{path}: expected a list, got {type(value).__name__}")
     for item in value:
-        if not isinstance(check_fields(where, item, ("name", "weight", "args")).get("name"), str):
-            raise PluginError(f"{where}: every entry needs a name")
+        if not isinstance(check_fields(path, item, ("name", "weight", "args")).get("name"), str):
+            raise PluginError(f"{path}: every entry needs a name")
         weight = item.get("weight")
         if weight is not None and (not isinstance(weight, int) or isinstance(weight, bool)):
-            raise PluginError(f"{where}: weight of {item['name']} is not a whole number")
+            raise PluginError(f"{path}: weight of {item['name']} is not a whole number")
     return value
 
 
-def _parse_profile(where: str, value: Any) -> ProfileConfig:
-    profile = check_fields(where, value, ("schedulerName", "plugins", "pluginConfig"))
-    points = check_fields(f"{where}.plugins", profile.get("plugins") or {}, ("multiPoint", *POINT_NAMES))
+def _parse_profile(path: str, value: Any) -> ProfileConfig:
+    profile = check_fields(path, value, ("schedulerName", "plugins", "pluginConfig"))
+    points = check_fields(f"{path}.plugins", profile.get("plugins") or {}, ("multiPoint", *POINT_NAMES))
     enabled, disabled, left_out = [], [], []
     for point, given in points.items():
-        place = f"{where}.plugins.{point}"
-        lists = check_fields(place, given or {}, ("enabled", "disabled"))
-        enabled += _names(f"{place}.enabled", lists.get("enabled") or [])
-        names = [item["name"] for item in _names(f"{place}.disabled", lists.get("disabled") or [])]
+        point_path = f"{path}.plugins.{point}"
+        lists = check_fields(point_path, given or {}, ("enabled", "disabled"))
+        enabled += _names(f"{point_path}.enabled", lists.get("enabled") or [])
+        names = [item["name"] for item in _names(f"{point_path}.disabled", lists.get("disabled") or [])]
         if point == "multiPoint":
             disabled += names
         else:
             left_out += [(POINT_NAMES[point], name) for name in names]
-    configs = _names(f"{where}.pluginConfig", profile.get("pluginConfig") or [])
+    configs = _names(f"{path}.pluginConfig", profile.get("pluginConfig") or [])
     return ProfileConfig(
         name=str(profile.get("schedulerName") or "default-scheduler"),
         enabled=tuple((item["name"], item.get("weight")) for item in enabled),
@@ -203,15 +207,15 @@ def check_config(config: SchedulerConfig) -> None:
         PluginError: A plugin is unknown or cannot be created.
     """
     if not isinstance(config, SchedulerConfig) or not all(isinstance(each, ProfileConfig) for each in config.profiles):
-        text = "a scheduler needs a SchedulerConfig with ProfileConfigs, which parse_config makes of a dict"
-        raise TypeError(f"{text}; this is {config!r}")
+        message = "a scheduler needs a SchedulerConfig with ProfileConfigs, which parse_config makes of a dict"
+        raise TypeError(f"{message}; this is {config!r}")
     build_profiles(config, None)
 
 
 def build_profiles(
     config: SchedulerConfig, client: Client | None, clock: TimerClock | None = None
 ) -> dict[str, SchedulingProfile]:
-    """The profiles by name, with their plugins. Without a client they cannot bind pods.
+    """Builds the profiles with their plugins, by name. Without a client they cannot bind pods.
 
     Raises PluginError for an unknown plugin, or one that cannot be created.
     """
@@ -224,7 +228,7 @@ def build_profiles(
 
 
 def _arguments(config: ProfileConfig, extenders: Iterable[ExtenderConfig]) -> dict[str, dict[str, Any]]:
-    """The keyword arguments of built-in plugins: kube-scheduler's, such as hardPodAffinityWeight, in snake case."""
+    """Returns the keyword arguments of built-in plugins: upstream's, such as hardPodAffinityWeight, in snake case."""
     found = {
         plugin: {_snake_case(key): value for key, value in given.items() if key not in ("apiVersion", "kind")}
         for plugin, given in config.args.items()
@@ -250,7 +254,7 @@ def _snake_case(name: str) -> str:
 
 
 def _build_profile(
-    config: ProfileConfig, whole: SchedulerConfig, defaults: Callable[[ProfileConfig], list[WeightedPlugin]]
+    config: ProfileConfig, scheduler_config: SchedulerConfig, defaults: Callable[[ProfileConfig], list[WeightedPlugin]]
 ) -> SchedulingProfile:
     try:
         known = {entry.plugin.name: entry for entry in defaults(config)}
@@ -270,12 +274,12 @@ def _build_profile(
         if ":" in name:
             return load_plugin(wanted, config.args.get(name))
         if name not in known:
-            text = f"profile {config.name}: plugin {name} is not known; a third-party one is package.module:Class"
-            raise PluginError(text)
+            message = f"profile {config.name}: plugin {name} is not known; a third-party one is package.module:Class"
+            raise PluginError(message)
         return WeightedPlugin(known[name].plugin, weight or known[name].weight)
 
     enabled = [f"{name}={weight}" if weight else name for name, weight in config.enabled]
-    for created in map(create, (*enabled, *whole.plugins)):
+    for created in map(create, (*enabled, *scheduler_config.plugins)):
         plugins[name_of(created.plugin)] = created
-    extenders = map(_create_extender, whole.extenders)
+    extenders = map(_create_extender, scheduler_config.extenders)
     return SchedulingProfile([*extenders, *plugins.values()], name=config.name, left_out=config.left_out)

@@ -2,8 +2,9 @@
 
 One of the best nodes is chosen at random, as in kube-scheduler. Cacheable plugins (those with `sign`) run only for
 nodes that have changed since the last equivalent pod (candidates.py). So every cycle considers all nodes, while
-kube-scheduler samples them (percentageOfNodesToScore). scheduler.py assumes and binds the pod. Upstream:
-pkg/scheduler/schedule_one.go.
+kube-scheduler samples them (percentageOfNodesToScore). scheduler.py assumes and binds the pod.
+
+Upstream: pkg/scheduler/schedule_one.go.
 """
 
 from __future__ import annotations
@@ -41,15 +42,15 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 MANY_COMPARISONS = 50_000
-"""Above this number of rules times nodes, the nodes are evaluated in steps that yield to the event loop."""
+"""The threshold of rules times nodes above which the evaluation yields to the event loop between nodes."""
 MAX_NAMED = 10
-"""A pod that names more nodes than this is treated like one that names none."""
+"""The maximum number of nodes that a pod may name. With more, it is treated like a pod that names none."""
 MAX_CLASSES = 64
 """The size of the LRU cache of equivalence classes."""
 
 
 class ScheduleResult(NamedTuple):
-    """The chosen node; or None, with the reason and the plugins that rejected the pod."""
+    """The chosen node, or None with the reason and the plugins that rejected the pod."""
 
     node_name: str | None
     state: CycleState
@@ -58,7 +59,7 @@ class ScheduleResult(NamedTuple):
     # A plugin failed, so the pod is retried after a backoff instead of after an event.
     failed: bool = False
     nomination: Nomination = Nomination()
-    # Equal for pods that fit on the same nodes. None if the pod has no equivalents.
+    # The equivalence key, which is equal for pods that fit on the same nodes. None if the pod has no equivalents.
     alike: Hashable = None
     # The events that cause a retry, if a plugin named some for this pod.
     queueing_hints: tuple[str, ...] = ()
@@ -70,7 +71,7 @@ def _names_nodes(pod: PodInfo) -> list[str] | None:
 
 
 def _count_rules(pod: PodInfo) -> int:
-    """The number of affinity terms, their requirements, and spread constraints."""
+    """Returns the number of affinity terms, their requirements, and spread constraints."""
     affinity = (pod.spec.get("affinity") or {}).get("nodeAffinity") or {}
     terms = [*((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ())]
     terms += [each.get("preference") or {} for each in affinity.get(PREFERRED) or ()]
@@ -88,7 +89,7 @@ def _with_pods(node: NodeInfo, pods: Iterable[PodInfo]) -> NodeInfo:
 def _filter_node(
     state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates, node: NodeInfo
 ) -> Status | None:
-    """Why the pod does not fit on a node, which may be a changed copy; None if it does."""
+    """Filters one node, which may be a modified copy. Returns the rejection, or None if the pod fits."""
     return candidates.check(node) or run_filters(filters, state, pod, node)
 
 
@@ -96,11 +97,11 @@ class ClassKey(NamedTuple):
     """Identifies an equivalence class: pods that no plugin distinguishes. Pods with equal `needs` share their Ratings."""
 
     needs: Hashable
-    others: Hashable
+    other_signatures: Hashable
 
 
-def _remember(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
-    """Adds an entry, and drops the oldest one beyond MAX_CLASSES."""
+def _lru_put(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
+    """Adds an LRU cache entry, and evicts the oldest one beyond MAX_CLASSES."""
     known[key] = value
     if len(known) > MAX_CLASSES:
         known.popitem(last=False)
@@ -191,12 +192,12 @@ class SchedulingCycle:
     def _rejections(
         self, state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates, statuses: dict[str, Status]
     ) -> NodeToStatus:
-        """Why the pod fits on no node."""
+        """Collects the filter status of each node, for a pod that fits on none."""
 
         def check(node: NodeInfo) -> Status | None:
             filter_node = partial(_filter_node, state, pod, filters, candidates)
-            status, others = filter_node(node), self._other_nominated_pods(pod, node.name)
-            return filter_node(_with_pods(node, others)) if status is None and others else status
+            status, nominated_pods = filter_node(node), self._other_nominated_pods(pod, node.name)
+            return filter_node(_with_pods(node, nominated_pods)) if status is None and nominated_pods else status
 
         return NodeToStatus(
             nodes=self._cache.nodes,
@@ -210,21 +211,21 @@ class SchedulingCycle:
         )
 
     def explain(self, pod: PodInfo, node_name: str) -> dict[str, dict[str, int]]:
-        """The weighted scores of the chosen node and of the best other nodes, by plugin; the best node first.
+        """Returns the weighted scores by plugin for the chosen node and the best other nodes, best first.
 
         Raises PluginFailure.
         """
         state: CycleState = {}
         filters, _ = prepare_filters(self._profile, state, pod, self._cache.nodes)
         candidates, groups, _ = self._search(state, pod, filters)
-        free = self._profile.uncached["score"]
-        others = [
+        has_uncached = self._profile.uncached["score"]
+        runners_up = [
             name
             for buckets in groups.values()
-            for score in (buckets if free else sorted(buckets, reverse=True)[:2])
-            for name in (buckets[score] if free else islice(buckets[score], 2))
+            for score in (buckets if has_uncached else sorted(buckets, reverse=True)[:2])
+            for name in (buckets[score] if has_uncached else islice(buckets[score], 2))
         ]
-        names = list(dict.fromkeys([node_name, *others]))
+        names = list(dict.fromkeys([node_name, *runners_up]))
         found = candidates.explain(names, groups)
         for plugin, scores in score_nodes(self._profile, state, pod, [self._cache.nodes[name] for name in names]):
             for name, score in scores.items():
@@ -232,7 +233,7 @@ class SchedulingCycle:
         return dict(sorted(found.items(), key=lambda item: -sum(item[1].values())))
 
     def fitting(self, pod: PodInfo) -> list[NodeInfo]:
-        """The nodes that fit before the `prepare` methods of plugins are called. Raises PluginFailure."""
+        """Returns the nodes that are feasible before the `prepare` methods of plugins run. Raises PluginFailure."""
         state: CycleState = {}
         filters, rejection = prepare_filters(self._profile, state, pod, self._cache.nodes)
         if rejection is not None or not self._cache.nodes:
@@ -245,7 +246,7 @@ class SchedulingCycle:
 
     def _candidates(self, pod: PodInfo) -> Candidates:
         names = _names_nodes(pod)
-        if names is not None:  # a pod of a DaemonSet, which equals no other pod
+        if names is not None:  # typically a DaemonSet pod, which has no equivalents
             ratings = Ratings(self._profile, pod, self._cache)
             return self._scan(Candidates(self._profile, pod, self._cache, ratings, only=names))
         for name, method in self._profile.points["stale_nodes"]:
@@ -257,26 +258,27 @@ class SchedulingCycle:
         found = self._classes.pop(key, None)  # stored again below, unless a plugin fails
         if found is None or not found.catch_up():
             found = self._copy_equal(key, pod) or self._scan(self._new_candidates(pod, key))
-        _remember(self._classes, key, found)
+        _lru_put(self._classes, key, found)
         while next(iter(self._classes.values())).is_outdated:  # these hold an entry per node, and cannot be reused
             self._classes.popitem(last=False)
         return found
 
     def _copy_equal(self, key: ClassKey, pod: PodInfo) -> Candidates | None:
-        """Copies the candidates for the first pod of an owner, such as a new ReplicaSet. Returns None if a scan is
-        needed.
+        """Copies the candidates for the first pod of an owner, such as a new ReplicaSet.
+
+        Returns None if a scan is needed.
         """
         if not pod.owner or self._cache.has_pods_of(pod.owner):
             return None
         equal = pod.with_new_owner()
-        its_key = self._class_of(equal)
-        if its_key == key or its_key.needs != key.needs:
+        equal_key = self._class_of(equal)
+        if equal_key == key or equal_key.needs != key.needs:
             return None
-        return self._candidates_of(its_key, equal).copy_for(pod)
+        return self._candidates_of(equal_key, equal).copy_for(pod)
 
     def _new_candidates(self, pod: PodInfo, key: ClassKey) -> Candidates:
         ratings = self._ratings.pop(key.needs, None) or Ratings(self._profile, pod, self._cache)
-        _remember(self._ratings, key.needs, ratings)
+        _lru_put(self._ratings, key.needs, ratings)
         return Candidates(self._profile, pod, self._cache, ratings)
 
     def _scan(self, candidates: Candidates) -> Candidates:
@@ -291,32 +293,32 @@ class SchedulingCycle:
         selected = self._cache.selected_labels
         labels = frozenset([item for item in pod.labels.items() if item[0] in selected])
         needs = [call_plugin(name, sign, pod) for name, sign in self._signs_of_needs]
-        others = [call_plugin(name, sign, pod) for name, sign in self._other_signs]
-        return ClassKey((pod.key.namespace, *needs), (len(self._cache.topology_keys), len(selected), labels, *others))
+        rest = [call_plugin(name, sign, pod) for name, sign in self._other_signs]
+        return ClassKey((pod.key.namespace, *needs), (len(self._cache.topology_keys), len(selected), labels, *rest))
 
     # ---- the result ----
 
     def _filter_with_nominated(
         self, state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates
     ) -> dict[str, Status]:
-        """The nodes where the pod would not fit together with the pods that are nominated for them."""
+        """Returns the status of the nodes where the pod would not fit together with their nominated pods."""
         statuses: dict[str, Status] = {}
-        is_lasting = candidates.is_local and not filters  # a result for a node is valid until the node changes
+        is_cacheable = candidates.is_local and not filters  # a result for a node is valid until the node changes
         for node_name in self._cache.nominated:
             node = self._cache.nodes.get(node_name)
-            others = self._other_nominated_pods(pod, node_name)
-            if node is None or not others or candidates.rejection(node_name) is not None:
+            nominated_pods = self._other_nominated_pods(pod, node_name)
+            if node is None or not nominated_pods or candidates.rejection(node_name) is not None:
                 continue
             known = candidates.with_nominated.get(node_name)
-            if known is None or not is_lasting or known[0] is not node or known[1] != others:
-                status = _filter_node(state, pod, filters, candidates, _with_pods(node, others))
-                known = candidates.with_nominated[node_name] = node, others, status
+            if known is None or not is_cacheable or known[0] is not node or known[1] != nominated_pods:
+                status = _filter_node(state, pod, filters, candidates, _with_pods(node, nominated_pods))
+                known = candidates.with_nominated[node_name] = node, nominated_pods, status
             if known[2] is not None:
                 statuses[node_name] = known[2]
         return statuses
 
     def _other_nominated_pods(self, pod: PodInfo, node_name: str) -> list[PodInfo]:
-        """The other pods that are nominated for the node and have at least this pod's priority."""
+        """Returns the other pods that are nominated for the node and have at least this pod's priority."""
         nominated = self._cache.nominated.get(node_name, {}).values()
         return [other for other in nominated if other.priority >= pod.priority and other.key != pod.key]
 
@@ -334,8 +336,9 @@ class SchedulingCycle:
         )
 
     def _nominate(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> tuple[Nomination, list[str]]:
-        """Runs PostFilter plugins until one nominates a node. Returns the nomination, and the plugins' reasons if none
-        does.
+        """Runs PostFilter plugins until one nominates a node.
+
+        Returns the nomination, and the plugins' reasons if none nominates one.
         """
         nomination, reasons = Nomination(), []
         for name, method in self._profile.points["post_filter"]:

@@ -2,10 +2,12 @@
 
 An allocation counts as soon as it is decided, as a pod does in cache.py:
 
-             assume                 confirm                the watch shows it
-    open ─────────────▶ in flight ───────────▶ written ───────────────────────▶ known
+             assume                 confirm                watch event
+    free ─────────────▶ in flight ───────────▶ written ───────────────────────▶ observed
      ▲                      │ forget
      └──────────────────────┘
+
+Upstream: pkg/scheduler/framework/plugins/dynamicresources/dra_manager.go.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ def _version(claim: Object) -> int:
 
 
 def _without_devices(uid: str) -> Object:
-    """A claim that uses nothing."""
+    """Returns a placeholder claim without an allocation."""
     return {"metadata": {"uid": uid}}
 
 
@@ -59,9 +61,9 @@ class DeviceClaims:
         self.resources: dict[str, str] = {}
         self.revision = 0
         self._informers: dict[str, Informer] = {}
-        self._in_flight: dict[str, Object] = {}  # by uid
-        self._written: dict[str, Object] = {}  # by uid
-        self._used: dict[str, Object] = {}  # the devices of each allocation, by the uid of the claim
+        self._in_flight: dict[str, Object] = {}  # by UID
+        self._written: dict[str, Object] = {}  # by UID
+        self._used: dict[str, Object] = {}  # the devices of each allocation, by claim UID
         self._stale: dict[str, None] = {}
 
     def follow(self, informers: InformerFactory) -> None:
@@ -74,7 +76,7 @@ class DeviceClaims:
         self._informers[RULES].add_handler(on_change=self._set_rule, on_delete=self._remove_rule)
         self._informers[CLAIMS].add_handler(on_change=self._set_claim, on_delete=self._remove_claim)
 
-    # ---- reading ----
+    # ---- queries ----
 
     def find(self, key: str) -> Object | None:
         """Returns the latest known version of the claim "namespace/name", without in-flight allocations."""
@@ -82,19 +84,19 @@ class DeviceClaims:
         return claim if claim is None else self._written.get(claim["metadata"]["uid"], claim)
 
     def find_node(self, name: str) -> NodeInfo | None:
-        """The node without its pods."""
+        """Returns the node without its pods, or None if it does not exist."""
         node = self._informers["nodes"].get(name)
         return None if node is None else NodeInfo(node)
 
     def find_extended(self, pod: PodInfo) -> Object | None:
-        """The claim for extended resources that was made for this pod."""
+        """Returns the extended resource claim that was created for this pod, or None."""
         for claim in self._informers[CLAIMS].owned_by(pod.key.uid):
             if (claim["metadata"].get("annotations") or {}).get(EXTENDED_RESOURCE_CLAIM) == "true":
                 return claim
         return None
 
     def is_in_flight(self, claim: Object) -> bool:
-        """Whether an allocation of the claim is decided and not written yet."""
+        """Returns whether an allocation of the claim is decided but not written yet."""
         return claim["metadata"]["uid"] in self._in_flight
 
     def stale_nodes(self) -> list[str]:
@@ -110,8 +112,9 @@ class DeviceClaims:
         self._use(claim)
 
     def confirm(self, uid: str, written: Object) -> None:
-        """Confirms the claim assumed under `uid`. `written` is the server's response; a new claim has another UID
-        there.
+        """Confirms the claim that was assumed under `uid`.
+
+        `written` is the server's response, in which a newly created claim has another UID.
         """
         self._in_flight.pop(uid, None)
         is_new, current = uid != written["metadata"]["uid"], self.find(key_of(written))
@@ -128,7 +131,7 @@ class DeviceClaims:
             current = self.find(key_of(claim))
             self._use(current if current is not None and current["metadata"]["uid"] == uid else _without_devices(uid))
 
-    # ---- changes ----
+    # ---- informer events ----
 
     def _set_claim(self, claim: Object) -> None:
         uid = claim["metadata"]["uid"]
@@ -156,15 +159,15 @@ class DeviceClaims:
         else:
             self.in_use.remove(uid)
         if devices != before:
-            self._renew(before or {})
-            self._renew(devices or {})
+            self._invalidate(before or {})
+            self._invalidate(devices or {})
 
-    def _renew(self, devices: Object) -> None:
+    def _invalidate(self, devices: Object) -> None:
         """Invalidates the nodes that may reach the pools of these devices."""
         for driver, pool in {(result["driver"], result["pool"]): None for result in devices.get("results") or ()}:
-            self._renew_pool(driver, pool)
+            self._invalidate_pool(driver, pool)
 
-    def _renew_pool(self, driver: str, pool: str) -> None:
+    def _invalidate_pool(self, driver: str, pool: str) -> None:
         names = self.inventory.nodes_of((driver, pool))
         if names is None:
             self.revision += 1
@@ -172,10 +175,10 @@ class DeviceClaims:
 
     def _set_slice(self, slice: Object) -> None:
         self.inventory.set_slice(slice)
-        self._renew_pool(slice["spec"]["driver"], slice["spec"]["pool"]["name"])
+        self._invalidate_pool(slice["spec"]["driver"], slice["spec"]["pool"]["name"])
 
     def _remove_slice(self, slice: Object) -> None:
-        self._renew_pool(slice["spec"]["driver"], slice["spec"]["pool"]["name"])
+        self._invalidate_pool(slice["spec"]["driver"], slice["spec"]["pool"]["name"])
         self.inventory.remove_slice(slice["metadata"]["name"])
 
     def _set_class(self, device_class: Object) -> None:

@@ -1,4 +1,7 @@
-"""The DRA state of one scheduling cycle: searches each node for the devices of a pod or its equivalents."""
+"""The DRA state of one scheduling cycle: searches each node for the devices of a pod or its equivalents.
+
+Upstream: stateData in pkg/scheduler/framework/plugins/dynamicresources/dynamicresources.go.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +24,10 @@ class DeviceSearch:
     Attributes:
         claims: The pod's ResourceClaims, in its order.
         left_over: The extended resource claim of an earlier, failed attempt.
-        scores: By node, how preferred the subrequests are that can be allocated there.
+        scores: The preference score of the subrequests that can be allocated, by node.
         decided: The claims being allocated on the chosen node, with `status.allocation`. The last may be a new extended
             resource claim.
-        mappings: For the pod's `status.extendedResourceClaimStatus`. Empty if there is no new claim.
+        mappings: The `requestMappings` of the pod's `status.extendedResourceClaimStatus`. Empty without a new claim.
         extended: The new extended resource claim, once it is created.
         written: The claims as the API server returned them, by UID.
     """
@@ -40,23 +43,26 @@ class DeviceSearch:
         self._devices = devices
         self._classes = {name: devices.resources[name] for name in pod.requests.keys() & devices.resources.keys()}
         self.left_over = devices.find_extended(pod) if self._classes else None
-        self._open = [claim for claim in claims if allocation_of(claim) is None]
+        self._unallocated = [claim for claim in claims if allocation_of(claim) is None]
         self._needs: dict[tuple[str, ...], tuple[DeviceNeeds, ExtendedRequests]] = {}
 
     def check_claims(self) -> None:
-        """Raises DeviceAllocationError if no node can have the devices, for example because a DeviceClass does not exist."""
+        """Validates the claims. Raises DeviceAllocationError if no node can serve them, as with a missing DeviceClass."""
         self._needs_for(NOTHING)
 
     def sign(self) -> tuple[Hashable, ...]:
-        """A signature that is equal for pods that can get their devices on the same nodes."""
+        """Returns a signature that is equal for pods that can get their devices on the same nodes."""
         selectors = [repr(found.get("nodeSelector")) for found in map(allocation_of, self.claims) if found is not None]
         needs, _ = self._needs_for(tuple(self._classes))
         return needs.key, self.left_over is None, *selectors
 
     def try_allocate(self, node: NodeInfo) -> DeviceChoice | DeviceRejection | None:
-        """Tries to allocate on a node. Returns None if the pod needs no further devices there. Raises DeviceAllocationError."""
+        """Tries to allocate on a node. Returns None if the pod needs no further devices there.
+
+        Raises DeviceAllocationError.
+        """
         needs, extended = self._needs_for(self._missing(node))
-        if not self._open and not extended.requests:
+        if not self._unallocated and not extended.requests:
             return None
         found = allocate(needs, node, self._devices.inventory, self._devices.in_use)
         if isinstance(found, DeviceChoice):
@@ -69,9 +75,9 @@ class DeviceSearch:
         return explain(needs, node, self._devices.inventory, self._devices.in_use)
 
     def decide(self, node: NodeInfo, found: DeviceChoice, new_uid: Callable[[], str]) -> None:
-        """Gives the pod the devices that `try_allocate` has found on this node."""
+        """Assigns the devices that `try_allocate` found on this node to the pod's claims."""
         _, extended = self._needs_for(self._missing(node))
-        claims = list(self._open)
+        claims = list(self._unallocated)
         self.mappings = extended.mappings
         if extended.requests:
             claims.append(self._new_claim(extended, new_uid()))
@@ -85,7 +91,7 @@ class DeviceSearch:
         return [self.written.get(claim["metadata"]["uid"], claim) for claim in self.claims]
 
     def _missing(self, node: NodeInfo) -> tuple[str, ...]:
-        """The extended resources that the node does not have from a device plugin."""
+        """Returns the pod's extended resources that no device plugin provides on the node."""
         return tuple(name for name in self._classes if not node.allocatable.get(name)) if self._classes else NOTHING
 
     def _needs_for(self, missing: tuple[str, ...]) -> tuple[DeviceNeeds, ExtendedRequests]:
@@ -93,7 +99,7 @@ class DeviceSearch:
             extended = ExtendedRequests([], [])
             if missing:
                 extended = extended_requests(self.pod, {name: self._classes[name] for name in missing})
-            claims = [*self._open, *([self._new_claim(extended, "")] if missing else ())]
+            claims = [*self._unallocated, *([self._new_claim(extended, "")] if missing else ())]
             self._needs[missing] = DeviceNeeds(claims, self._devices.inventory), extended
         return self._needs[missing]
 

@@ -20,10 +20,10 @@ from apiserver.scheduler.reports import Reporter
 
 
 class EventHandlers:
-    """The handlers of the informers.
+    """Applies informer events to the cache and the queue.
 
-    profiles  by name; pods that name no profile belong to another scheduler
-    wake      called when a pod may have become ready to be scheduled
+    `profiles` holds the profiles by name; pods that name none of them belong to another scheduler. `wake` is called
+    when a pod may have become ready to be scheduled.
     """
 
     def __init__(
@@ -69,13 +69,13 @@ class EventHandlers:
             return
         info = PodInfo(pod)
         if info.node_name:
-            self._has_node(info.key)
-            was = self._cache.node_of(info.key)
+            self._on_pod_bound(info.key)
+            old_node = self._cache.node_of(info.key)
             self._cache.set_pod(info)
-            gone = was is not None and self._cache.node_of(info.key) is None
-            self.on_event("Pod/Delete" if gone else event)
+            is_removed = old_node is not None and self._cache.node_of(info.key) is None
+            self.on_event("Pod/Delete" if is_removed else event)
         elif info.is_terminating or info.is_finished:
-            self._queue.remove(info.key)  # it may be there, if a finalizer keeps the pod after its deletion
+            self._queue.remove(info.key)  # it may be queued, if a finalizer keeps the pod after its deletion
             self._cache.withdraw(info.key)
         elif not self._cache.is_assumed(info.key):
             nominated = (pod.get("status") or {}).get("nominatedNodeName")
@@ -84,7 +84,7 @@ class EventHandlers:
             self._queue.add(info)
             self._wake()
 
-    def _has_node(self, key: PodKey) -> None:
+    def _on_pod_bound(self, key: PodKey) -> None:
         self._queue.remove(key)
         self._reporter.forget(key)
 
@@ -94,7 +94,7 @@ class EventHandlers:
             self._on_pod_deleted(old)
         elif pod["spec"].get("nodeName") and self._cache.refresh(key, pod):
             if not old["spec"].get("nodeName"):  # bound to the node where it was assumed to be
-                self._has_node(key)
+                self._on_pod_bound(key)
                 self.on_event("Pod/Update")
             return
         self._on_pod("Pod/Update", pod)

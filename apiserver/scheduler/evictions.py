@@ -19,10 +19,12 @@ log = logging.getLogger(__name__)
 async def evict(
     client: Client, recorder: EventRecorder, clock: Clock, victim: PodInfo, preemptor: PodInfo, node_name: str
 ) -> bool:
-    """Returns whether the victim is terminating or gone. Errors are logged, not raised."""
+    """Deletes a victim, and returns whether it is terminating or gone. Errors are logged, not raised."""
     key = victim.key
-    why = f"{preemptor.scheduler_name}: preempting to accommodate a higher priority pod"
-    condition = build_condition(victim, "DisruptionTarget", "True", "PreemptionByScheduler", why, clock.now_s())
+    condition_message = f"{preemptor.scheduler_name}: preempting to accommodate a higher priority pod"
+    condition = build_condition(
+        victim, "DisruptionTarget", "True", "PreemptionByScheduler", condition_message, clock.now_s()
+    )
     try:
         await client.patch_status("pods", key.name, {"status": {"conditions": [condition]}}, namespace=key.namespace)
         await client.delete("pods", key.name, key.namespace, uid=key.uid)
@@ -31,6 +33,6 @@ async def evict(
             return True
         log.warning("pod %s: preemption by %s: %s", victim.name, preemptor.name, failure)
         return False
-    text = f"Preempted by pod {preemptor.key.uid} on node {node_name}"
-    recorder.event(victim.pod, "Normal", "Preempted", text, action="Preempting")
+    message = f"Preempted by pod {preemptor.key.uid} on node {node_name}"
+    recorder.event(victim.pod, "Normal", "Preempted", message, action="Preempting")
     return True

@@ -3,7 +3,7 @@
 Each container gets its own request. An init container that exits before the others start reuses their devices. What
 init containers need beyond that is requested once for all of them, because they run sequentially.
 
-Source: Kubernetes, KEP-5004.
+Upstream: pkg/scheduler/framework/plugins/dynamicresources, as specified in KEP-5004.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from apiserver.scheduler.pod_info import PodInfo
 
 
 class PodContainer(NamedTuple):
-    """A container and its position, init containers first. `is_short` is set for init containers other than sidecars."""
+    """A container and its position, init containers first. `is_short_lived` is set for init containers other than sidecars."""
 
     position: int
     body: Object
-    is_short: bool
+    is_short_lived: bool
 
     def amounts(self) -> Object:
         return (self.body.get("resources") or {}).get("requests") or {}
@@ -52,31 +52,33 @@ def extended_requests(pod: PodInfo, classes: Mapping[str, str]) -> ExtendedReque
 
 def _requests_for(resource: str, class_name: str, containers: Iterable[PodContainer]) -> ExtendedRequests:
     wanted = [(each, int_value(each.amounts().get(resource) or 0)) for each in containers]
-    lasting = {
+    long_running = {
         each.position: _request(each, resource, class_name, count)
         for each, count in wanted
-        if count and not each.is_short
+        if count and not each.is_short_lived
     }
     mappings = [
-        _mapping(each, resource, lasting[each.position]["name"]) for each, _ in wanted if each.position in lasting
+        _mapping(each, resource, long_running[each.position]["name"])
+        for each, _ in wanted
+        if each.position in long_running
     ]
-    most: Object | None = None
+    largest: Object | None = None
     users = []
     for each, count in wanted:
-        if not each.is_short or not count:
+        if not each.is_short_lived or not count:
             continue
-        for index, request in lasting.items():
+        for index, request in long_running.items():
             if index > each.position and count > 0:
                 mappings.append(_mapping(each, resource, request["name"]))
                 count -= request["exactly"]["count"]
         if count > 0:
             users.append(each)
-            if most is None or count > most["exactly"]["count"]:
-                most = _request(each, resource, class_name, count)
-    if most is None:
-        return ExtendedRequests([*lasting.values()], mappings)
+            if largest is None or count > largest["exactly"]["count"]:
+                largest = _request(each, resource, class_name, count)
+    if largest is None:
+        return ExtendedRequests([*long_running.values()], mappings)
     return ExtendedRequests(
-        [most, *lasting.values()], [*mappings, *(_mapping(each, resource, most["name"]) for each in users)]
+        [largest, *long_running.values()], [*mappings, *(_mapping(each, resource, largest["name"]) for each in users)]
     )
 
 

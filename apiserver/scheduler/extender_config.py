@@ -6,14 +6,16 @@ extenders:
     prioritizeVerb: prioritize
     preemptVerb: preempt
     bindVerb: bind
-    weight: 1                          # of its scores
+    weight: 1                          # the weight of its scores
     httpTimeout: 5s
     nodeCacheCapable: true             # requests contain only the names of nodes
-    managedResources:                  # it is asked only about pods that request one of these
+    managedResources:                  # it is called only for pods that request one of these
       - name: example.com/gpu
         ignoredByScheduler: true       # the scheduler itself does not count it
     ignorable: true                    # pods are scheduled without it if it does not respond
     tlsConfig: {caFile: ca.pem, certFile: client.pem, keyFile: client-key.pem, insecure: false}
+
+Upstream: Extender in k8s.io/kube-scheduler/config/v1/types.go.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ class ExtenderConfig(NamedTuple):
         prioritize_verb: The verb for scoring nodes.
         preempt_verb: The verb for choosing preemption victims.
         bind_verb: The verb for binding pods.
-        weight: The factor of its scores.
+        weight: The weight of its scores.
         timeout_s: The timeout of each request, in seconds.
         sends_names: Sends only node names, because the extender caches the nodes (`nodeCacheCapable`).
         resources: The extender is called only for pods that request one of these resources. If empty, for all pods.
@@ -51,6 +53,10 @@ class ExtenderConfig(NamedTuple):
         ca_file: The path of the CA bundle. Defaults to the system's CAs.
         cert_file: The path of the client certificate, for mTLS.
         key_file: The path of its private key.
+
+    Example:
+
+        extender = ExtenderConfig("http://127.0.0.1:8888/scheduler", filter_verb="filter", is_ignorable=True)
     """
 
     url: str
@@ -70,33 +76,33 @@ class ExtenderConfig(NamedTuple):
     key_file: str = ""
 
 
-def check_fields(where: str, value: Any, known: tuple[str, ...]) -> dict[str, Any]:
-    """Returns the value. Raises PluginError if it is not a mapping, or has unknown fields."""
+def check_fields(path: str, value: Any, known: tuple[str, ...]) -> dict[str, Any]:
+    """Validates a mapping and returns it. Raises PluginError if it is not a mapping, or has unknown fields."""
     if not isinstance(value, dict):
-        raise PluginError(f"{where}: expected a mapping, got {type(value).__name__}")
+        raise PluginError(f"{path}: expected a mapping, got {type(value).__name__}")
     unknown = [key for key in value if key not in known]
     if unknown:
-        raise PluginError(f"{where}: unknown field {', '.join(map(repr, unknown))}; known: {', '.join(known)}")
+        raise PluginError(f"{path}: unknown field {', '.join(map(repr, unknown))}; known: {', '.join(known)}")
     return value
 
 
-def parse_extender(where: str, value: Any) -> ExtenderConfig:
+def parse_extender(path: str, value: Any) -> ExtenderConfig:
     """Parses one entry of `extenders`. Raises PluginError with the path of the invalid field."""
-    given = check_fields(where, value, _FIELDS)
+    given = check_fields(path, value, _FIELDS)
     url = given.get("urlPrefix")
     if not isinstance(url, str) or not url.startswith(("http://", "https://")):
-        raise PluginError(f"{where}.urlPrefix: {url!r} does not start with http:// or https://")
+        raise PluginError(f"{path}.urlPrefix: {url!r} does not start with http:// or https://")
     weight = given.get("weight", 1)
     if not isinstance(weight, int) or not 0 < weight <= 100:
-        raise PluginError(f"{where}.weight: {weight!r} is not between 1 and 100")
+        raise PluginError(f"{path}.weight: {weight!r} is not between 1 and 100")
     timeout_s = parse_duration(str(given.get("httpTimeout", "5s")))
     if timeout_s is None or timeout_s <= 0:
-        raise PluginError(f"{where}.httpTimeout: {given['httpTimeout']!r} is no duration; write 5s")
+        raise PluginError(f"{path}.httpTimeout: {given['httpTimeout']!r} is not a duration, such as 5s")
     resources = [
-        check_fields(f"{where}.managedResources", each, ("name", "ignoredByScheduler"))
+        check_fields(f"{path}.managedResources", each, ("name", "ignoredByScheduler"))
         for each in given.get("managedResources") or ()
     ]
-    tls = check_fields(f"{where}.tlsConfig", given.get("tlsConfig") or {}, _TLS_FIELDS)
+    tls = check_fields(f"{path}.tlsConfig", given.get("tlsConfig") or {}, _TLS_FIELDS)
     return ExtenderConfig(
         f"https:{url.partition(':')[2]}" if given.get("enableHTTPS") else url,
         filter_verb=str(given.get("filterVerb") or ""),

@@ -1,10 +1,12 @@
-"""The extension points of the scheduling framework, one Protocol each (upstream: kube-scheduler's plugin interfaces).
+"""The extension points of the scheduling framework, one Protocol each.
 
 A plugin needs no base class. If it inherits from the protocols that it implements, type checkers verify each of its methods.
 Methods get their arguments by position.
 
 If a method raises an exception, times out or returns `error(reason)`, the attempt fails: the pod's condition names the plugin,
 and the pod is retried after a backoff. The methods below mention only the other outcomes, and the exceptions to this rule.
+
+Upstream: pkg/scheduler/framework/interface.go.
 """
 
 from __future__ import annotations
@@ -135,7 +137,7 @@ class PostFilterPlugin(NamedPlugin, Protocol):
 
     @abstractmethod
     def post_filter(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus, /) -> Nomination | None:
-        """Looks for a node on which the pod could run in a later attempt.
+        """Searches for a node on which the pod could run in a later attempt.
 
         Args:
             state: The values of this attempt.
@@ -198,7 +200,7 @@ class ScorePlugin(NamedPlugin, Protocol):
 
     @abstractmethod
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo, /) -> int:
-        """Rates a node for a pod.
+        """Scores a node for a pod.
 
         Args:
             state: The values of this attempt.
@@ -226,7 +228,7 @@ class NormalizeScorePlugin(ScorePlugin, Protocol):
 
 
 class ReservePlugin(NamedPlugin, Protocol):
-    """Claims resources for a pod before it is bound, so that the following pods do not get them too."""
+    """Reserves resources for a pod before it is bound, so that the following pods do not get them too."""
 
     @abstractmethod
     def reserve(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
@@ -238,7 +240,7 @@ class ReservePlugin(NamedPlugin, Protocol):
             node_name: The chosen node.
 
         Returns:
-            `SUCCESS` continues. `SKIP` continues without this plugin's `pre_bind`. `unschedulable(reason)` gives the node up:
+            `SUCCESS` continues. `SKIP` continues without this plugin's `pre_bind`. `unschedulable(reason)` rejects the node:
             every `unreserve` is called, and the pod returns to the queue.
         """
 
@@ -282,7 +284,7 @@ class PermitPlugin(NamedPlugin, Protocol):
 
 
 class PreBindPlugin(NamedPlugin, Protocol):
-    """Does what must be complete before a pod is bound, such as provisioning a volume."""
+    """Performs work that must complete before a pod is bound, such as provisioning a volume."""
 
     @abstractmethod
     async def pre_bind(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
@@ -317,7 +319,7 @@ class BindPlugin(NamedPlugin, Protocol):
 
 
 class PostBindPlugin(NamedPlugin, Protocol):
-    """Is notified of each bound pod."""
+    """Receives a notification for each bound pod."""
 
     @abstractmethod
     async def post_bind(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
@@ -380,7 +382,7 @@ class ClosablePlugin(NamedPlugin, Protocol):
 
     @abstractmethod
     async def close(self) -> None:
-        """Releases them when the scheduler stops. An exception is only logged."""
+        """Releases the connections and tasks when the scheduler stops. An exception is only logged."""
 
 
 class SignPlugin(NamedPlugin, Protocol):
@@ -411,7 +413,10 @@ class StaleNodesPlugin(SignPlugin, Protocol):
 
 
 class RuleCountPlugin(SignPlugin, Protocol):
-    """Announces an expensive `filter`, so that other tasks can run between nodes. Profiles of built-in plugins use this."""
+    """Declares the cost of an expensive `filter`, so that the scheduler yields to other tasks between nodes.
+
+    Built-in plugins use this.
+    """
 
     @abstractmethod
     def rules(self, pod: PodInfo, /) -> int:
@@ -430,7 +435,7 @@ class TrackPlugin(SignPlugin, Protocol):
 
     @abstractmethod
     def track(self, pod: PodInfo, topology_keys: Iterable[str], /) -> Tracker | None:
-        """Starts to keep statistics for all pods with this pod's signature.
+        """Creates the tracker for all pods with this pod's signature.
 
         Args:
             pod: One of these pods.

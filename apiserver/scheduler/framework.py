@@ -4,7 +4,7 @@
         ──▶ reserve ─▶ permit ──▶ [binding, while the next pod is scheduled:] pre_bind ─▶ bind ─▶ post_bind
                         └── any rejection after reserve: unreserve, in reverse order
 
-extension_points.py declares each method. Source: Kubernetes' scheduling framework, KEP-624.
+extension_points.py declares each method. The design is that of KEP-624.
 
 Upstream: pkg/scheduler/framework.
 """
@@ -49,6 +49,11 @@ class Status(NamedTuple):
         allows: The pods waiting in `permit` that may be bound now.
         queueing_hints: For a rejection in `pre_enqueue` or `pre_filter`, the events that cause a retry, instead of the
             plugin's `events`. One may name an object: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
+
+    Example:
+
+        def filter(self, state, pod, node):
+            return SUCCESS if "gpu" in node.labels else unresolvable("node(s) had no GPU")
     """
 
     code: Code
@@ -82,13 +87,13 @@ class Tracker(Protocol):
         """Records a node and the pods on it."""
 
     def remove_node(self, name: str) -> None:
-        """Forgets the node and its pods."""
+        """Removes a node and its pods from the statistics."""
 
     def add_pod(self, pod: PodInfo, node_name: str) -> None:
         """Records a pod that was added to a known node."""
 
     def remove_pod(self, pod: PodInfo, node_name: str) -> None:
-        """Forgets a pod that was removed from a known node."""
+        """Records that a pod was removed from a known node."""
 
     def group(self, node_name: str) -> Hashable:
         """Returns the node's group, such as its topology domain. `filter` and `score` receive this value."""

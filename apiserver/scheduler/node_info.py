@@ -26,7 +26,7 @@ class NodeInfo:
         requested: The sum of its pods' requests, in the same units.
         scored: The same sum with defaults for containers without requests, as scores use it.
         pods: Its pods, by key.
-        pods_with_terms: Those of its pods that have affinity or anti-affinity to other pods.
+        pods_with_terms: Its pods that have inter-pod affinity or anti-affinity.
     """
 
     __slots__ = (
@@ -83,7 +83,7 @@ class NodeInfo:
 
 
 def is_same_for_plugins(old: dict[str, Any], new: dict[str, Any]) -> bool:
-    """Whether two versions of a node differ only in fields that plugins do not use, such as times and addresses."""
+    """Returns whether two versions of a node differ only in fields that plugins do not use, such as timestamps."""
     return _used_fields(old) == _used_fields(new)
 
 

@@ -1,4 +1,7 @@
-"""The inputs and results of PostFilter: the filter status of each node, preemption candidates and nominations."""
+"""The inputs and results of PostFilter: the filter status of each node, preemption candidates and nominations.
+
+Upstream: NodeToStatus and PostFilterResult in pkg/scheduler/framework/interface.go.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ class Nomination(NamedTuple):
 
 @dataclass(eq=False, kw_only=True, slots=True)
 class NodeToStatus(Mapping[str, Status]):
-    """Why a pod is unschedulable: a mapping from each node's name to its filter status. `post_filter` receives it.
+    """The filter status of each node, by name, for an unschedulable pod. `post_filter` receives it.
 
     Attributes:
         nodes: All nodes, by name.
@@ -57,8 +60,8 @@ class NodeToStatus(Mapping[str, Status]):
         nominated: The node for which the pod is already nominated, or "".
         expected: The nominated pods of each node.
         everywhere: The status with which `pre_filter` rejected all nodes, or None.
-        alike: Equal for pods with the same statuses. None if these depend on more than each node and its nominated
-            pods.
+        alike: A key that is equal for pods with the same statuses. None if these depend on more than each node and
+            its nominated pods.
     """
 
     nodes: Mapping[str, NodeInfo]
@@ -85,7 +88,7 @@ class NodeToStatus(Mapping[str, Status]):
 
     @property
     def message(self) -> str:
-        """The reasons in kube-scheduler's words."""
+        """The summary of the reasons, in kube-scheduler's format."""
         if self.everywhere is not None:
             return f"0/{len(self)} nodes are available: {self.everywhere.reason}."
         return fit_message(len(self), self.counts)
@@ -99,5 +102,5 @@ def fit_message(total: int, counts: Mapping[Status, int]) -> str:
             reasons[reason] += count
     if not reasons:
         return f"0/{total} nodes are available."
-    text = ", ".join(sorted(f"{count} {reason}" for reason, count in reasons.items() if count))
-    return f"0/{total} nodes are available: {text}."
+    summary = ", ".join(sorted(f"{count} {reason}" for reason, count in reasons.items() if count))
+    return f"0/{total} nodes are available: {summary}."

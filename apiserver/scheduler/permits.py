@@ -1,4 +1,4 @@
-"""Waiting pods: those that a Permit plugin holds on their node until they are allowed or rejected.
+"""Tracks waiting pods, which a Permit plugin holds on their node until they are allowed or rejected.
 
 Upstream: pkg/scheduler/framework/runtime/waiting_pods_map.go.
 """
@@ -30,7 +30,7 @@ class Permits:
         """Waits for the pod's result, or rejects it after `held.timeout_s` seconds (0 means no limit)."""
         result = self._results[key]
         timer = (
-            self._clock.call_later(held.timeout_s, self._reject_late, result, held.plugin) if held.timeout_s else None
+            self._clock.call_later(held.timeout_s, self._on_timeout, result, held.plugin) if held.timeout_s else None
         )
         try:
             return await result
@@ -39,7 +39,7 @@ class Permits:
                 timer.cancel()
             del self._results[key]
 
-    def _reject_late(self, result: asyncio.Future[Status], plugin: str) -> None:
+    def _on_timeout(self, result: asyncio.Future[Status], plugin: str) -> None:
         if not result.done():
             result.set_result(Status(Code.UNSCHEDULABLE, "timed out waiting for a permit", plugin))
 

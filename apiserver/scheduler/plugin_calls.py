@@ -1,4 +1,7 @@
-"""Calls plugin methods, and turns their failures into errors that name the plugin."""
+"""Calls plugin methods, and turns their failures into errors that name the plugin.
+
+Upstream: pkg/scheduler/framework/runtime/framework.go, which is also the source of the messages.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +26,14 @@ class PluginFailure(Exception):
 
 
 def running(point: str, name: str) -> str:
-    """Returns kube-scheduler's prefix for a plugin error. `prepare` counts as a filter.
-
-    Source of the messages: Kubernetes pkg/scheduler/framework/runtime/framework.go.
-    """
+    """Returns kube-scheduler's message prefix for a plugin error. `prepare` counts as a filter."""
     if point in ("filter", "prepare"):
         return f'running "{name}" filter plugin'
     return f'running {point.title().replace("_", "")} plugin "{name}"'
 
 
 def describe_exception(name: str, method: Callable[..., Any], cause: Exception) -> str:
-    """The message for an exception of a plugin, with the last line that ran in the file of its method."""
+    """Returns the message for a plugin's exception, with the last line that ran in the file of its method."""
     message = f"plugin {name}: {type(cause).__name__}: {cause}"
     code = getattr(inspect.unwrap(method), "__code__", None)
     frames = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(cause.__traceback__)][1:]
@@ -56,7 +56,7 @@ def call_for_status(name: str, method: Callable[..., Any], *args: Any) -> Status
     """Calls a method that returns a status. Raises PluginFailure."""
     status = call_plugin(name, method, *args)
     if not isinstance(status, Status):
-        raise PluginFailure(f"plugin {name}: {method.__name__} returned {status!r}, which is no Status")
+        raise PluginFailure(f"plugin {name}: {method.__name__} returned {status!r}, which is not a Status")
     return status
 
 
@@ -64,19 +64,19 @@ async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitab
     """Calls an async method of a plugin. Returns an error status if it raises, hangs, or does not return a Status."""
     task = asyncio.current_task()
     assert task is not None
-    is_late = False
+    is_timed_out = False
 
-    def cancel_late() -> None:
-        nonlocal is_late
-        is_late = True
+    def on_timeout() -> None:
+        nonlocal is_timed_out
+        is_timed_out = True
         task.cancel()
 
     limit_s = getattr(getattr(method, "__self__", None), "binding_limit_s", BINDING_LIMIT_S)
-    timer = clock.call_later(limit_s, cancel_late)
+    timer = clock.call_later(limit_s, on_timeout)
     try:
         status = await method(*args)
     except asyncio.CancelledError:
-        if not is_late:
+        if not is_timed_out:
             raise
         task.uncancel()
         return error(f"plugin {name}: {method.__name__} took more than {limit_s:g} s")
@@ -89,21 +89,21 @@ async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitab
         is_error = status.code is Code.ERROR
         reason = f"{running(method.__name__, name)}: {status.reason}" if is_error else status.reason
         return status._replace(plugin=name, reason=reason)
-    return error(f"plugin {name}: {method.__name__} returned {status!r}, which is no Status")
+    return error(f"plugin {name}: {method.__name__} returned {status!r}, which is not a Status")
 
 
 def check_score(name: str, node_name: object, score: object) -> int:
     """Returns the score. Raises PluginFailure if it is not an integer between 0 and 100."""
     if not isinstance(score, int):
-        kind = type(score).__name__
-        raise PluginFailure(f"plugin {name}: score {score!r} of node {node_name} is a {kind}, but must be an int")
+        type_name = type(score).__name__
+        raise PluginFailure(f"plugin {name}: score {score!r} of node {node_name} is a {type_name}, but must be an int")
     if not 0 <= score <= MAX_NODE_SCORE:
         raise PluginFailure(f"plugin {name}: score {score} of node {node_name} is not between 0 and 100")
     return score
 
 
 def rejection_of(name: str, status: Status, point: str = "filter") -> Status:
-    """The status with the plugin's name. Raises PluginFailure if it is an error."""
+    """Returns the rejection with the plugin's name set. Raises PluginFailure if the status is not a rejection."""
     if not status.rejected:
         raise PluginFailure(f"{running(point, name)}: {status.reason or status.code.name}")
     return status._replace(plugin=name)

@@ -11,7 +11,7 @@ from apiserver.scheduler.extension_points import Addition, Plugin
 
 
 def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
-    """The methods that the protocols of a union declare themselves, by name."""
+    """Returns the methods that the protocols of a union declare themselves, by name."""
     members = (member for protocol in get_args(protocols) for member in vars(protocol).items())
     return {name: method for name, method in members if getattr(method, "__isabstractmethod__", False)}
 
@@ -20,13 +20,13 @@ EXTENSION_POINTS = _declared_methods(Plugin)
 METHODS = EXTENSION_POINTS | _declared_methods(Addition)
 
 NEEDS = {"normalize_scores": "score", "track": "sign", "may_help": "events"}
-"""Methods that are never called unless the plugin has another attribute too."""
+"""The attribute that a plugin must also have for each of these methods to be called."""
 
-OTHER_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}
-"""Names that authors may know from Kubernetes, in lower case and without underscores."""
+UPSTREAM_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}
+"""The local names of upstream's methods. The keys are in lower case and without underscores."""
 
 MIN_SIMILARITY = 0.81
-"""Just above the similarity of "store" and "score", which are different words."""
+"""The similarity cutoff for typos. It is just above the similarity of "store" and "score"."""
 
 
 def find_problems(plugin: object) -> Iterator[str]:
@@ -48,8 +48,8 @@ def find_problems(plugin: object) -> Iterator[str]:
 
 
 def _find_similar(name: str) -> str | None:
-    """The known method that differs from this name only in case, underscores, the order of letters, or a typo."""
-    known = {method.replace("_", ""): method for method in METHODS} | OTHER_NAMES
+    """Returns the known method that differs from this name only in case, underscores, letter order or a typo."""
+    known = {method.replace("_", ""): method for method in METHODS} | UPSTREAM_NAMES
     letters = name.replace("_", "").lower()
     similar = [each for each in known if sorted(each) == sorted(letters)]
     similar = similar or get_close_matches(letters, known, n=1, cutoff=MIN_SIMILARITY)

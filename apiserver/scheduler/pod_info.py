@@ -16,7 +16,7 @@ from apiserver.scheduler.affinity_terms import AffinityTerm, affinity_terms
 
 
 class PodKey(NamedTuple):
-    """Identifies a pod. A pod that is created again under the same name has another uid."""
+    """Identifies a pod. A pod that is created again under the same name has another UID."""
 
     namespace: str
     name: str
@@ -29,7 +29,7 @@ def key_of(pod: dict[str, Any]) -> PodKey:
 
 
 def scheduler_of(pod: dict[str, Any]) -> str:
-    """The name of the scheduler, or of the profile, that the pod asks for. It never changes."""
+    """Returns the pod's scheduler name, which selects a profile. It never changes."""
     return (pod.get("spec") or {}).get("schedulerName") or "default-scheduler"
 
 
@@ -38,11 +38,11 @@ ASSUMED_WHEN_UNSET = {"cpu": 100, "memory": 200 * 1024 * 1024}
 
 
 NEW_OWNER = "new"
-"""Takes the place of an owner's uid."""
+"""The placeholder UID of an owner that has no other pods."""
 
 
 def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> tuple[str, ...]:
-    """The keys of the pod labels that the pod's affinity terms and spread constraints select by."""
+    """Returns the pod label keys that the pod's affinity terms and spread constraints select by."""
     keys: dict[str, None] = {}
     selectors = [term.selector for term in terms]
     for constraint in spec.get("topologySpreadConstraints") or ():
@@ -54,7 +54,7 @@ def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> t
 
 
 def _claims(name: str, spec: dict[str, Any]) -> tuple[str, ...]:
-    """The names of a pod's PVCs, including those of ephemeral volumes."""
+    """Returns the names of a pod's PVCs, including those of ephemeral volumes."""
     return tuple(filter(None, (pvc_name_of(volume, name) for volume in spec.get("volumes") or ())))
 
 
@@ -63,7 +63,7 @@ class PodInfo:
 
     Attributes:
         pod: The Pod object.
-        key: Its namespace, name and uid.
+        key: Its namespace, name and UID.
         labels: Its labels.
         spec: Its `spec`.
         priority: Its priority, or 0.
@@ -74,7 +74,7 @@ class PodInfo:
         tolerations: Its `spec.tolerations`.
         host_ports: The ports that it uses on its node.
         claims: The names of its PersistentVolumeClaims.
-        owner: The uid of its controller, or "".
+        owner: The UID of its controller, or "".
         owner_kind: The kind of its controller, or "".
         gates: Its `spec.schedulingGates`.
         is_terminating: Whether it is being deleted.
@@ -131,7 +131,7 @@ class PodInfo:
         self.terms, self.selects = equal.terms, equal.selects
 
     def with_new_owner(self) -> PodInfo:
-        """The same pod with an owner that has no other pods."""
+        """Returns a copy of the pod with an owner that has no other pods."""
         clone = PodInfo(self.pod, self)
         clone.owner = NEW_OWNER
         return clone
@@ -162,7 +162,7 @@ class PodInfo:
 
     @property
     def name(self) -> str:
-        """namespace/name, for messages."""
+        """The pod's "namespace/name", for messages."""
         return f"{self.key.namespace}/{self.key.name}"
 
     @property

@@ -31,7 +31,17 @@ class WeightedPlugin(NamedTuple):
 
     Attributes:
         plugin: A plugin, or its class, which is called without arguments.
-        weight: The factor of its scores, from 1 to 100.
+        weight: The multiplier of its scores, from 1 to 100.
+
+    Example:
+
+        from apiserver.scheduler import SchedulerConfig, WeightedPlugin
+
+        class FewestPods:
+            name = "FewestPods"
+            def score(self, state, pod, node): return max(100 - len(node.pods), 0)
+
+        config = SchedulerConfig(plugins=[WeightedPlugin(FewestPods, weight=10)])
     """
 
     plugin: Plugin | type[Plugin]
@@ -91,7 +101,7 @@ class SchedulingProfile:
             self.normalizers[name] = methods["normalize_scores"]
 
     def uses(self, name: str, point: str) -> bool:
-        """Whether the profile uses a plugin at this extension point."""
+        """Returns whether the profile uses a plugin at this extension point."""
         return (point, name) not in self._left_out and (point, "*") not in self._left_out
 
     def gate(self, pod: Any) -> Status:
@@ -109,7 +119,7 @@ class SchedulingProfile:
         return [resource for resource in dict.fromkeys(events) if resource not in ("", "Node", "Pod")]
 
     def may_help(self, event: str, *objects: Any) -> bool:
-        """Whether a change of an object other than a node or pod may help a pod that a plugin has rejected."""
+        """Returns whether a change of an object other than a node or pod may help a pod that a plugin has rejected."""
         for plugin, _ in self.plugins:
             if event in getattr(plugin, "events", ()):
                 method = getattr(plugin, "may_help", None)
@@ -118,7 +128,7 @@ class SchedulingProfile:
         return False
 
     def events_of(self, names: Iterable[str]) -> list[str]:
-        """The cluster events after which a pod rejected by these plugins is tried again; "*" for a plugin without `events`."""
+        """Returns the cluster events that retry a pod rejected by these plugins. A plugin without `events` adds "*"."""
         wanted = list(names)
         events: dict[str, None] = {}
         for plugin, _ in self.plugins:
@@ -132,7 +142,7 @@ def _is_built_in(plugin: object) -> bool:
 
 
 def name_of(plugin: object) -> str:
-    """The plugin's name. Raises PluginError for an object that is not a plugin."""
+    """Returns the plugin's name. Raises PluginError for an object that is not a plugin."""
     name = getattr(plugin, "name", None)
     if not isinstance(name, str) or not name:
         raise PluginError(

@@ -1,23 +1,25 @@
-"""The scheduling queue: active, backoff, unschedulable and gated pods (upstream: pkg/scheduler/backend/queue).
+"""The scheduling queue: active, backoff, unschedulable and gated pods.
 
-                  add ──▶ gated (pre_enqueue rejected; asked again when the pod is updated, or after an event that it has named)
+                  add ──▶ gated (pre_enqueue rejected; checked again when the pod is updated, or after a named event)
                    │
                    ▼               pop                        unschedulable
-                active ───────────────────────▶ in flight ──────────────────────▶ waiting, with equal pods
+                active ───────────────────────▶ in flight ──────────────────────▶ waiting, with equivalent pods
                    ▲                                │ error                           │ an event that can help,
                    │  backoff over                  ▼                                 │ or max_unschedulable_s over
                    └─────────────────────────── backoff ◀─────────────────────────────┘
 
 `active` is a heap, ordered by the profile's sort key. A pod that does not fit anywhere waits for an event that may change this
-(`events` of the plugins that rejected it), and then for its backoff: 1 s, doubling up to 10 s. After an error, only the errors in
-a row count for the backoff, so that a pod that has waited long is not delayed by it. Events that happen while the pod is in
+(`events` of the plugins that rejected it), and then for its backoff: 1 s, doubling up to 10 s. After an error, only consecutive
+errors count for the backoff, so that a pod that has waited long is not delayed by it. Events that happen while the pod is in
 flight count too, so that none is missed. An event is a string such as "Node/Add"; one about a single object ends with a space and
 its key: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
 
 If a pod does not fit, equivalent pods do not fit either. So they wait together, and only one of them, the probe, is retried after
-an event; the next one follows when the probe has a node. No operation looks at all pods.
+an event; the next one follows when the probe has a node. No operation scans all pods.
 
-The queue has no tasks: `next_due_s()` tells the scheduler when to call `pop` again.
+The queue has no tasks: `next_due_s()` returns when the scheduler should call `pop` again.
+
+Upstream: pkg/scheduler/backend/queue.
 """
 
 from __future__ import annotations
@@ -33,21 +35,21 @@ from kvcluster.timing.clock import Clock, backoff_s
 
 ANY_EVENT = "*"
 REPORT_EVERY_S = 10.0
-"""How often a new reason is reported for one of many equivalent unschedulable pods."""
+"""The minimum interval, in seconds, between reports of a new reason for a group of equivalent unschedulable pods."""
 
 
-def _kind(event: str) -> str:
-    """The event without its object key. It still differs from an event that names no object."""
+def _event_type(event: str) -> str:
+    """Returns the event without its object key. The result still differs from an event that names no object."""
     return event.partition(" ")[0] + " " if " " in event else event
 
 
 def _relevant(info: PodInfo) -> tuple[Any, ...]:
-    """The fields of a pod that can affect whether it fits."""
+    """Returns the fields of a pod that can affect whether it fits."""
     return info.spec, info.labels, (info.pod.get("status") or {}).get("resourceClaimStatuses")
 
 
 def _discard(index: dict[str, dict[Any, None]], event: str, key: Hashable) -> None:
-    """Removes a key, and the event if it has no others: there are as many events as objects."""
+    """Removes a key from the index, and the event once it is empty, because there are as many events as objects."""
     keys = index.get(event, {})
     keys.pop(key, None)
     if not keys:
@@ -58,13 +60,13 @@ class QueuedPod:
     """A pod and its scheduling history (upstream: QueuedPodInfo).
 
     Attributes:
-        alike: Equal for pods that fit on the same nodes.
-        rejections: How often the pod was unschedulable.
+        alike: A key that is equal for pods that fit on the same nodes.
+        rejections: The number of attempts in which the pod was unschedulable.
         errors: The number of consecutive errors since the last rejection.
-        opened_by: The events after which a gated pod is checked again.
+        ungated_by: The events after which a gated pod is checked again.
     """
 
-    __slots__ = ("info", "added_s", "parked_s", "attempts", "rejections", "errors", "due_s", "alike", "opened_by")
+    __slots__ = ("info", "added_s", "parked_s", "attempts", "rejections", "errors", "due_s", "alike", "ungated_by")
 
     def __init__(self, info: PodInfo, now_s: float) -> None:
         self.info = info
@@ -73,7 +75,7 @@ class QueuedPod:
         self.attempts = self.rejections = self.errors = 0
         self.due_s = 0.0
         self.alike: Hashable = None
-        self.opened_by: Collection[str] = ()
+        self.ungated_by: Collection[str] = ()
 
 
 class UnschedulableGroup:
@@ -98,10 +100,13 @@ class UnschedulableGroup:
 class SchedulingQueue:
     """The pending pods: active, in flight, backing off, unschedulable or gated.
 
-    sort_key(info, added_s)  the order of `active`
-    gate(info)               None, or the events after which to ask again if a pre_enqueue method rejects the pod
-    initial_backoff_s        after the first failed attempt; doubled by each further one, up to max_backoff_s
-    max_unschedulable_s      after this time, a pod is tried again even without an event
+    Args:
+        clock: The clock for backoffs and timeouts.
+        sort_key: Returns the sort key of an active pod, given the pod and the time at which it was added.
+        gate: Returns None to admit a pod, or else the events after which it is checked again.
+        initial_backoff_s: The backoff after the first failed attempt. It doubles with each further one.
+        max_backoff_s: The maximum backoff.
+        max_unschedulable_s: The time after which a pod is retried even without an event.
     """
 
     def __init__(
@@ -125,33 +130,35 @@ class SchedulingQueue:
         self._active_keys: dict[PodKey, int] = {}
         self._backoff: list[tuple[float, int, PodKey]] = []
         self._backoff_keys: dict[PodKey, int] = {}
-        self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # by tried_s
-        self._helped: dict[str, dict[Hashable, None]] = {}  # event → the keys in _waiting that it may help
+        self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # ordered by tried_s
+        self._waiting_by_event: dict[str, dict[Hashable, None]] = {}  # The keys in _waiting that each event may help.
         self._gated: dict[PodKey, QueuedPod] = {}
-        self._opened: dict[str, dict[PodKey, None]] = {}  # event → the gated pods that are asked again after it
-        self._in_flight: dict[PodKey, int] = {}  # the number of events before it
-        self._last_events: dict[str, int] = {}  # the number of events up to the last one of each kind
+        self._gated_by_event: dict[
+            str, dict[PodKey, None]
+        ] = {}  # The gated pods that are checked again after each event.
+        self._in_flight: dict[PodKey, int] = {}  # the event count when each pod was popped
+        self._last_events: dict[str, int] = {}  # the event count at the last event of each type
         self._events = 0
         self._sequence = 0
 
     def __len__(self) -> int:
-        """The number of pods in the queue, including those in flight."""
+        """Returns the number of pods in the queue, including those in flight."""
         return len(self._pods)
 
     def __contains__(self, key: PodKey) -> bool:
         return key in self._pods
 
     def counts(self) -> dict[str, int]:
-        """The number of pods in each state: active, backoff, unschedulable, gated, in_flight."""
-        others = {
+        """Returns the number of pods in each state: active, backoff, unschedulable, gated, in_flight."""
+        by_state = {
             "active": len(self._active_keys),
             "backoff": len(self._backoff_keys),
             "gated": len(self._gated),
             "in_flight": len(self._in_flight),
         }
-        return {**others, "unschedulable": len(self._pods) - sum(others.values())}
+        return {**by_state, "unschedulable": len(self._pods) - sum(by_state.values())}
 
-    # ---- changes of pods ----
+    # ---- pod changes ----
 
     def add(self, info: PodInfo) -> None:
         """Adds a pod without a node, or updates it."""
@@ -167,15 +174,15 @@ class SchedulingQueue:
         if events is None:
             self._activate(queued)
             return
-        queued.opened_by = events
+        queued.ungated_by = events
         self._gated[queued.info.key] = queued
         for event in events:
-            self._opened.setdefault(event, {})[queued.info.key] = None
+            self._gated_by_event.setdefault(event, {})[queued.info.key] = None
 
     def _ungate(self, key: PodKey) -> QueuedPod | None:
         queued = self._gated.pop(key, None)
-        for event in queued.opened_by if queued is not None else ():
-            _discard(self._opened, event, key)
+        for event in queued.ungated_by if queued is not None else ():
+            _discard(self._gated_by_event, event, key)
         return queued
 
     def _update(self, queued: QueuedPod, info: PodInfo) -> None:
@@ -200,7 +207,7 @@ class SchedulingQueue:
         if queued is not None and self._leave(queued):
             self._activate_probe(queued.alike)
 
-    # ---- pods that are ready ----
+    # ---- active pods ----
 
     def _activate(self, queued: QueuedPod) -> None:
         self._sequence += 1
@@ -209,7 +216,7 @@ class SchedulingQueue:
         heapq.heappush(self._active, (self._sort_key(queued.info, queued.added_s), self._sequence, key))
 
     def _activate_after_backoff(self, queued: QueuedPod) -> None:
-        """Moves the pod to `active`, or to backoff if that is not over."""
+        """Moves the pod to `active`, or to the backoff queue if its backoff has not expired."""
         queued.due_s = queued.parked_s + self.backoff_s(queued.errors or queued.rejections)
         if queued.due_s <= self._clock.monotonic_s():
             self._activate(queued)
@@ -219,7 +226,7 @@ class SchedulingQueue:
         heapq.heappush(self._backoff, (queued.due_s, self._sequence, queued.info.key))
 
     def backoff_s(self, failures: int) -> float:
-        """1, 2, 4, 8, 10, 10 … seconds after the first, second … failed attempt."""
+        """Returns the backoff after this many failed attempts: by default 1, 2, 4, 8, 10, 10 … seconds."""
         return backoff_s(failures, self._initial_backoff_s, self._max_backoff_s)
 
     def pop(self) -> QueuedPod | None:
@@ -246,7 +253,7 @@ class SchedulingQueue:
             alike, waiting = next(iter(self._waiting.items()))
             if now_s < self._retry_s(waiting):
                 break
-            self._rest(alike)
+            self._wait_for_event(alike)
             self._activate_probe(alike)
 
     # ---- unschedulable pods ----
@@ -266,27 +273,27 @@ class SchedulingQueue:
             queued.errors += 1
         else:
             queued.rejections, queued.errors = queued.rejections + 1, 0
-        missed = popped < 0 or any(self._last_events.get(_kind(event), 0) > popped for event in queueing_hints)
+        missed = popped < 0 or any(self._last_events.get(_event_type(event), 0) > popped for event in queueing_hints)
         if missed or ANY_EVENT in queueing_hints:
             self._activate_after_backoff(queued)
             if ANY_EVENT in queueing_hints and self._leave(queued):
                 self._activate_probe(queued.alike)  # the error may concern this pod only
             return True
         if self._leave(queued):
-            self._rest(queued.alike)
+            self._wait_for_event(queued.alike)
         queued.alike = key if alike is None else (alike, queued.info.priority)
         waiting = self._waiting.setdefault(queued.alike, UnschedulableGroup())
         waiting.pods[key] = queued
         waiting.queueing_hints = queueing_hints
         if waiting.probe is None:
-            self._rest(queued.alike)
+            self._wait_for_event(queued.alike)
         return True
 
     def should_report(self, queued: QueuedPod) -> bool:
-        """Whether to report to users why a pod in flight does not fit. This happens once for every pod.
+        """Returns whether to report why an in-flight pod does not fit. Every pod is reported once.
 
-        A new reason is valid for all equal pods, but to write it for each of them after every event would be too much. So it is
-        reported for one of them only, every REPORT_EVERY_S.
+        A new reason applies to all equivalent pods, but writing it for each of them after every event would be too
+        expensive. So it is reported for only one of them, every REPORT_EVERY_S.
         """
         waiting = self._waiting.get(queued.alike)
         if waiting is None or not waiting.pods:
@@ -298,24 +305,24 @@ class SchedulingQueue:
         return True
 
     def on_event(self, event: str) -> None:
-        """Called after a cluster event ("Node/Add", "Pod/Delete", …). Pods that it may help are tried again."""
+        """Handles a cluster event such as "Node/Add": retries the pods that it may help."""
         self._events += 1
-        self._last_events[_kind(event)] = self._events
-        for alike in list(self._helped.get(event, ())):
+        self._last_events[_event_type(event)] = self._events
+        for alike in list(self._waiting_by_event.get(event, ())):
             self._activate_probe(alike)
-        for key in list(self._opened.get(event, ())):
+        for key in list(self._gated_by_event.get(event, ())):
             gated = self._ungate(key)
             if gated is not None:
                 self._admit(gated)
 
-    def _rest(self, alike: Hashable) -> None:
-        """Lets equal pods wait for the next event."""
+    def _wait_for_event(self, alike: Hashable) -> None:
+        """Makes a group of equivalent pods wait for the next event."""
         waiting = self._waiting.get(alike)
         if waiting is not None:
             waiting.tried_s = self._clock.monotonic_s()
             self._waiting.move_to_end(alike)
             for event in waiting.queueing_hints:
-                self._helped.setdefault(event, {})[alike] = None
+                self._waiting_by_event.setdefault(event, {})[alike] = None
 
     def _activate_probe(self, alike: Hashable) -> None:
         """Activates the longest-waiting of these equivalent pods."""
@@ -323,7 +330,7 @@ class SchedulingQueue:
         if waiting is None or waiting.probe is not None:
             return
         for event in waiting.queueing_hints:
-            _discard(self._helped, event, alike)
+            _discard(self._waiting_by_event, event, alike)
         if not waiting.pods:
             del self._waiting[alike]
             return
@@ -343,11 +350,11 @@ class SchedulingQueue:
 
     @property
     def is_backing_off(self) -> bool:
-        """Whether a pod waits for the end of its backoff, and not for an event."""
+        """Whether any pod is waiting for its backoff to expire, and not for an event."""
         return bool(self._backoff_keys)
 
     def next_due_s(self) -> float | None:
-        """Seconds until a pod becomes active by time alone; 0 if one is active, None if none will."""
+        """Returns the seconds until a pod becomes active without an event: 0 if one is active, None if none will."""
         if self._active_keys:
             return 0.0
         due = [due_s for due_s, _, _ in self._backoff[:1]]
@@ -355,5 +362,5 @@ class SchedulingQueue:
         return max(min(due) - self._clock.monotonic_s(), 0.0) if due else None
 
     def _retry_s(self, waiting: UnschedulableGroup) -> float:
-        """When one of these equal pods is tried even without an event."""
+        """Returns the time at which one of these equivalent pods is retried even without an event."""
         return waiting.tried_s + self._max_unschedulable_s

@@ -18,7 +18,7 @@ from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
 
 Rating = tuple[tuple[Hashable, ...], int]
-"""The scores that are normalized later, and the weighted sum of the others."""
+"""A node's scores that are normalized later, and the weighted sum of its other scores."""
 
 
 class Ratings:
@@ -33,30 +33,30 @@ class Ratings:
         self._pod = pod
         self._cache = cache
         self._state: CycleState = {}
-        self._known: dict[str, Status | Rating] = {}
+        self._results: dict[str, Status | Rating] = {}
         self._position = cache.position
 
     def rate(self, node: NodeInfo) -> Status | Rating:
-        """The rejection or the rating of a node in the cache."""
-        self._forget_changed()
-        known = self._known.get(node.name)
-        if known is None:
-            known = self._known[node.name] = self.rejection(node) or self._rate(node)
-        return known
+        """Returns the rejection or the rating of a node in the cache."""
+        self._invalidate_changed()
+        result = self._results.get(node.name)
+        if result is None:
+            result = self._results[node.name] = self.rejection(node) or self._rate(node)
+        return result
 
-    def _forget_changed(self) -> None:
+    def _invalidate_changed(self) -> None:
         if self._position == self._cache.position:
             return
         changes = self._cache.changes_since(self._position)
         self._position = self._cache.position
         if changes is None:
-            self._known.clear()
+            self._results.clear()
             return
         for change in changes:
-            self._known.pop(change.node_name, None)
+            self._results.pop(change.node_name, None)
 
     def rejection(self, node: NodeInfo) -> Status | None:
-        """Why these pods do not fit on a node, which may be a changed copy; None if they do."""
+        """Filters a node, which may be a modified copy. Returns the rejection, or None if these pods fit."""
         for name, method in self._profile.cached["filter"]:
             status = call_for_status(name, method, self._state, self._pod, node)
             if not status.ok:
@@ -79,7 +79,7 @@ class Ratings:
         call_plugin(name, self._profile.normalizers[name], self._state, self._pod, scores)
 
     def explain(self, node: NodeInfo) -> Iterator[tuple[str, int]]:
-        """The weighted scores that are not normalized, by plugin."""
+        """Yields the name and weighted score of each plugin whose scores are not normalized."""
         for name, method in self._profile.cached["score"]:
             if name not in self.normalized:
                 score = call_plugin(name, method, self._state, self._pod, node)

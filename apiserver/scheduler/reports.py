@@ -2,6 +2,8 @@
 
 A pod's report is rewritten only if its message has changed or the write failed. At most WRITERS writes are concurrent,
 so that many pending pods do not slow down other clients. Queued reports about one pod are coalesced into the last one.
+
+Upstream: handleSchedulingFailure in pkg/scheduler/schedule_one.go.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ WRITERS = 4
 
 
 def scheduler_recorder(client: Client, clock: TimerClock) -> EventRecorder:
-    """Records events as Kubernetes' scheduler does."""
+    """Returns an EventRecorder with kube-scheduler's component and instance names."""
     name = "default-scheduler"
     return EventRecorder(client, component=name, clock=clock, instance=f"{name}-{socket.gethostname()}"[:128])
 
@@ -36,7 +38,7 @@ class FailureReport(NamedTuple):
 
 
 class Reporter:
-    """Writes reports until `close`."""
+    """Writes failure reports in the background, until `close` is called."""
 
     def __init__(self, client: Client, recorder: EventRecorder, clock: TimerClock) -> None:
         self._client = client
@@ -81,7 +83,7 @@ class Reporter:
 
 
 def build_condition(pod: PodInfo, type: str, status: str, reason: str, message: str, now_s: float) -> Object:
-    """A condition of the pod. Servers before Kubernetes 1.33 give pods no generation."""
+    """Builds a pod condition, with observedGeneration if the pod has a generation (since Kubernetes 1.33)."""
     generation = pod.pod["metadata"].get("generation")
     return {
         "type": type,

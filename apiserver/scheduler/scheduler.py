@@ -7,7 +7,9 @@ bound by a task of its own, so that the next pod does not wait for the API serve
                    ▲            │ no node                                 │ rejected
                    └── park ◀───┴──────────────────◀── forget, unreserve ─┘
 
-event_handlers.py fills the queue and the cache. reports.py reports unschedulable pods. Upstream: pkg/scheduler.
+event_handlers.py fills the queue and the cache. reports.py reports unschedulable pods.
+
+Upstream: pkg/scheduler/scheduler.go and schedule_one.go.
 """
 
 from __future__ import annotations
@@ -41,9 +43,9 @@ from kvcluster.process.tasks import Tasks, cancel_tasks
 log = logging.getLogger(__name__)
 
 SLOW_BINDING_S = 1.0
-"""A binding that takes longer does not count for `max_bindings` any more: it waits for something, such as a volume."""
+"""The seconds after which a binding stops counting towards `max_bindings`, as when it waits for a volume."""
 PODS_PER_TURN = 32
-"""The number of decisions after which watches, bindings and other clients get a turn of the event loop."""
+"""The number of scheduling cycles after which the scheduler yields to the event loop."""
 
 
 class Scheduler:
@@ -55,10 +57,17 @@ class Scheduler:
     Args:
         client: The connection to the API server.
         config: The profiles and plugins. Defaults to kube-scheduler's default profile.
-        clock: Times backoffs and timeouts. Defaults to the system clock.
+        clock: The clock for backoffs and timeouts. Defaults to the system clock.
 
     Raises:
         PluginError: A plugin cannot be created, or the profiles have different QueueSort plugins.
+
+    Example:
+
+        scheduler = Scheduler(client, SchedulerConfig(profiles=(ProfileConfig(name="batch-scheduler"),)))
+        task = asyncio.create_task(scheduler.run())
+        ...
+        task.cancel()
     """
 
     def __init__(
@@ -89,9 +98,8 @@ class Scheduler:
         self._watchdog = Watchdog(config.plugin_limit_s)
         self._wake = asyncio.Event()
         self._bindings: dict[PodKey, asyncio.Task[None]] = {}
-        self._recent: dict[
-            PodKey, float
-        ] = {}  # start times of the bindings that count towards `max_bindings`, oldest first
+        # The start times of the bindings that count towards `max_bindings`, oldest first.
+        self._recent: dict[PodKey, float] = {}
         self._preemptions = Tasks()
         self._permits = Permits(self._clock)
         self._handlers = EventHandlers(
@@ -157,15 +165,15 @@ class Scheduler:
                 await asyncio.sleep(0)
 
     async def _wait_for_bindings(self) -> None:
-        """Returns when fewer than `max_bindings` bindings are under way that began less than SLOW_BINDING_S ago."""
+        """Waits until fewer than `max_bindings` bindings that started within SLOW_BINDING_S are in progress."""
         while len(self._recent) >= self._config.max_bindings:
-            key, began_s = next(iter(self._recent.items()))
-            left_s = began_s + SLOW_BINDING_S - self._clock.monotonic_s()
-            if left_s <= 0:
+            key, started_s = next(iter(self._recent.items()))
+            remaining_s = started_s + SLOW_BINDING_S - self._clock.monotonic_s()
+            if remaining_s <= 0:
                 del self._recent[key]
                 continue
             self._wake.clear()
-            await self._wait(self._wake, left_s, self._clock.routine)
+            await self._wait(self._wake, remaining_s, self._clock.routine)
 
     async def _prepare(self, queued: QueuedPod) -> bool:
         """Calls the `prepare` methods. Returns False if the pod cannot or need not be scheduled now."""
@@ -197,7 +205,7 @@ class Scheduler:
             await self._wait(self._wake, self.queue.next_due_s(), clock)
 
     async def _wait(self, event: asyncio.Event, timeout_s: float | None, clock: TimerClock) -> None:
-        """Returns when the event is set, or after `timeout_s` seconds, which sets it too."""
+        """Waits until the event is set. The timeout `timeout_s` sets it too."""
         timer = clock.call_later(timeout_s, event.set) if timeout_s is not None else None
         try:
             await event.wait()
@@ -214,15 +222,15 @@ class Scheduler:
             self._park(queued, profile, decision)
             return
         self.cache.assume(info, decision.node_name)
-        status, idle = self._reserve(profile, decision, info)
+        status, skip_pre_bind = self._reserve(profile, decision, info)
         if status.code is Code.WAIT:
             self._permits.hold(info.key)  # a gang may be larger than `max_bindings`
         elif status.ok:
             self._recent[info.key] = self._clock.monotonic_s()
         else:
-            self._undo(queued, profile, decision, status)
+            self._unreserve(queued, profile, decision, status)
             return
-        task = asyncio.get_running_loop().create_task(self._bind(queued, profile, decision, status, idle))
+        task = asyncio.get_running_loop().create_task(self._bind(queued, profile, decision, status, skip_pre_bind))
         self._bindings[info.key] = task
         task.add_done_callback(partial(self._bound, info.key))
 
@@ -241,8 +249,8 @@ class Scheduler:
         self._wake.set()
 
     def _reserve(self, profile: SchedulingProfile, decision: ScheduleResult, info: PodInfo) -> tuple[Status, list[str]]:
-        """Calls the `reserve` and `permit` methods. Returns a rejection, WAIT or SUCCESS, and the plugins without `pre_bind`."""
-        waiting, idle = SUCCESS, []
+        """Runs Reserve and Permit. Returns a rejection, WAIT or SUCCESS, and the plugins that skip PreBind."""
+        waiting, skip_pre_bind = SUCCESS, []
         for point in ("reserve", "permit"):
             for name, method in profile.points[point]:
                 try:
@@ -252,14 +260,16 @@ class Scheduler:
                 if status.code is Code.WAIT:
                     waiting = status._replace(plugin=name)
                 elif status.code is Code.SKIP and point == "reserve":
-                    idle.append(name)
+                    skip_pre_bind.append(name)
                 elif not status.ok:
-                    return status._replace(plugin=name), idle
+                    return status._replace(plugin=name), skip_pre_bind
                 for key in status.allows:
                     self.allow(key)
-        return waiting, idle
+        return waiting, skip_pre_bind
 
-    def _undo(self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult, status: Status) -> None:
+    def _unreserve(
+        self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult, status: Status
+    ) -> None:
         for name, method in reversed(profile.points["unreserve"]):
             try:
                 self._call(queued.info, call_plugin, name, method, decision.state, queued.info, decision.node_name)
@@ -276,28 +286,33 @@ class Scheduler:
         profile: SchedulingProfile,
         decision: ScheduleResult,
         status: Status,
-        idle: Collection[str],
+        skip_pre_bind: Collection[str],
     ) -> None:
-        """Runs the binding cycle. `status` is the result of Permit, and `idle` names the plugins that skip PreBind."""
+        """Runs the binding cycle. `status` is the result of Permit, and `skip_pre_bind` names the plugins that skip PreBind."""
         info, node_name = queued.info, decision.node_name
         assert node_name is not None
         if status.code is Code.WAIT:
             status = await self._permits.wait(info.key, status)
         if status.ok:
-            status = await self._run_binding(profile, decision, info, node_name, idle)
+            status = await self._run_binding(profile, decision, info, node_name, skip_pre_bind)
         if not status.ok:
-            self._undo(queued, profile, decision, status)
+            self._unreserve(queued, profile, decision, status)
             return
         self.queue.remove(info.key)
-        text = f"Successfully assigned {info.name} to {node_name}"
-        self._recorder.event(info.pod, "Normal", "Scheduled", text, action="Binding")
+        message = f"Successfully assigned {info.name} to {node_name}"
+        self._recorder.event(info.pod, "Normal", "Scheduled", message, action="Binding")
 
     async def _run_binding(
-        self, profile: SchedulingProfile, decision: ScheduleResult, info: PodInfo, node_name: str, idle: Collection[str]
+        self,
+        profile: SchedulingProfile,
+        decision: ScheduleResult,
+        info: PodInfo,
+        node_name: str,
+        skip_pre_bind: Collection[str],
     ) -> Status:
         """Calls the pre_bind, bind and post_bind methods. The result of post_bind is ignored."""
         for name, method in profile.points["pre_bind"]:
-            if name in idle:
+            if name in skip_pre_bind:
                 continue
             status = await call_async(self._clock.routine, name, method, decision.state, info, node_name)
             if not status.ok:
@@ -358,7 +373,7 @@ class Scheduler:
     async def _run_preempt_plugins(
         self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult
     ) -> None:
-        """Lets plugins choose among the candidates for preemption, and then parks the pod, which stays in flight until then."""
+        """Lets plugins choose among the preemption candidates, then requeues the pod. It stays in flight until then."""
         candidates: Sequence[Candidate] = decision.nomination.candidates
         for name, method in profile.points["preempt"]:
             try:
@@ -371,9 +386,9 @@ class Scheduler:
         self._wake.set()
 
     async def _preempt(self, queued: QueuedPod, nomination: Nomination, queueing_hints: Collection[str]) -> None:
-        """Deletes the victims. Until that is done, the pod stays in flight, so that it does not look for more victims.
+        """Deletes the victims. Until that is done, the pod stays in flight, so that it does not select more victims.
 
-        If a victim cannot be deleted, no event will follow, so the pod is tried again after its backoff.
+        If a victim cannot be deleted, no event will follow, so the pod is retried after its backoff.
         """
         evictions = []
         for victim in nomination.victims:
@@ -382,6 +397,6 @@ class Scheduler:
             else:
                 context = self._client, self._recorder, self._clock
                 evictions.append(evict(*context, victim, queued.info, nomination.node_name or ""))
-        have_all_gone = all(await asyncio.gather(*evictions))
-        self.queue.park(queued, queueing_hints if have_all_gone else (ANY_EVENT,))
+        are_all_evicted = all(await asyncio.gather(*evictions))
+        self.queue.park(queued, queueing_hints if are_all_evicted else (ANY_EVENT,))
         self._wake.set()

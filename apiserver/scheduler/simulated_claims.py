@@ -54,16 +54,16 @@ def make_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[list[
     for pod in pods:
         if not has_devices:
             pod = {**pod, "spec": {name: value for name, value in pod["spec"].items() if name != "resourceClaims"}}
-        made = []
+        generated = []
         for wanted in pod_claims(pod):
             template = templates.get((pod["metadata"]["namespace"], wanted.template_name))
             if not wanted.claim_name and template is not None:
                 claims.append(_claim_for(pod, wanted.name, template))
-                made.append({"name": wanted.name, "resourceClaimName": claims[-1]["metadata"]["name"]})
-        if made:
+                generated.append({"name": wanted.name, "resourceClaimName": claims[-1]["metadata"]["name"]})
+        if generated:
             status = pod.get("status") or {}
-            noted = [*(status.get("resourceClaimStatuses") or ()), *made]
-            pod = {**pod, "status": {**status, "resourceClaimStatuses": noted}}
+            statuses = [*(status.get("resourceClaimStatuses") or ()), *generated]
+            pod = {**pod, "status": {**status, "resourceClaimStatuses": statuses}}
         found.append(pod)
     return found, claims
 
@@ -125,5 +125,5 @@ def explain_devices(state: CycleState, nodes: Iterable[NodeInfo]) -> list[str]:
     for node in islice(nodes, MAX_EXPLAINED) if search is not None else ():
         for line in search.explain(node) if search is not None else ():
             found.setdefault(line, []).append(node.name)
-    most = sorted(found.items(), key=lambda item: -len(item[1]))[:MAX_LINES]
-    return [f"{names[0] if len(names) == 1 else f'{len(names)} nodes'}: {line}" for line, names in most]
+    most_frequent = sorted(found.items(), key=lambda item: -len(item[1]))[:MAX_LINES]
+    return [f"{names[0] if len(names) == 1 else f'{len(names)} nodes'}: {line}" for line, names in most_frequent]

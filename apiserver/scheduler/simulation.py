@@ -83,13 +83,13 @@ class Simulation:
             name: SchedulingCycle(profile, self._cache, rng.randrange) for name, profile in profiles.items()
         }
         nodes = list(nodes)
-        complete, claims = make_claims([_complete(pod, number) for number, pod in enumerate(pods)], others)
-        shown = [*({**node, "kind": "Node"} for node in nodes), *others, *claims]
+        defaulted, claims = make_claims([_with_defaults(pod, number) for number, pod in enumerate(pods)], others)
+        objects = [*({**node, "kind": "Node"} for node in nodes), *others, *claims]
         self._profiles = profiles
-        self._claims = [SimulatedClaims(fill_informers(profile, shown)) for profile in profiles.values()][0]
+        self._claims = [SimulatedClaims(fill_informers(profile, objects)) for profile in profiles.values()][0]
         for node in nodes:
             self._cache.set_node(node)
-        infos = [PodInfo(pod) for pod in complete]
+        infos = [PodInfo(pod) for pod in defaulted]
         infos = [info for info in infos if not info.is_finished]
         if not any(each.get("kind") == "PersistentVolumeClaim" for each in others):
             for info in infos:
@@ -118,7 +118,7 @@ class Simulation:
     def _place(self, pod: PodInfo) -> Placement:
         cycle = self._cycles.get(pod.scheduler_name)
         if cycle is None:
-            return Placement(pod.name, "", f"no profile is called {pod.scheduler_name}", {})
+            return Placement(pod.name, "", f"no profile is named {pod.scheduler_name}", {})
         if pod.gates:
             return Placement(pod.name, "", "waits for its scheduling gates", {})
         decision = cycle.decide(pod)
@@ -174,11 +174,11 @@ def _compare(chosen: dict[str, int], others: dict[str, dict[str, int]]) -> str:
     return f"better than {name}: {', '.join(changes)}"
 
 
-def _complete(pod: Object, number: int) -> Object:
-    """Adds what the server would set: namespace, uid, name, and the requests of containers with limits."""
+def _with_defaults(pod: Object, number: int) -> Object:
+    """Applies the server's defaults: namespace, UID, name, and the requests of containers with limits."""
     metadata = {"namespace": "default", "uid": f"pod-{number}", **pod["metadata"]}
     metadata.setdefault("name", metadata.get("generateName", "pod-") + str(number))
-    complete = deepcopy({**pod, "metadata": metadata, "spec": pod.get("spec") or {}})
-    for container in [*(complete["spec"].get("initContainers") or ()), *(complete["spec"].get("containers") or ())]:
+    defaulted = deepcopy({**pod, "metadata": metadata, "spec": pod.get("spec") or {}})
+    for container in [*(defaulted["spec"].get("initContainers") or ()), *(defaulted["spec"].get("containers") or ())]:
         default_requests(container)
-    return complete
+    return defaulted

@@ -1,4 +1,7 @@
-"""Listers for the volume plugins: finds a pod's PVCs, their PersistentVolumes and their StorageClasses."""
+"""Listers for the volume plugins: finds a pod's PVCs, their PersistentVolumes and their StorageClasses.
+
+Upstream: the listers in pkg/scheduler/framework/plugins/volumebinding/binder.go.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,7 @@ class Storage(NamedTuple):
         return self.volumes.find(claim["spec"]["volumeName"]) if is_bound_claim(claim) else None
 
     def claims_of(self, pod: PodInfo) -> Iterator[Object]:
-        """Yields those of the pod's PVCs that exist."""
+        """Yields the pod's PVCs that exist."""
         for name in pod.claims:
             claim = self.find_claim(pod, name)
             if claim is not None:
@@ -59,8 +62,10 @@ class Storage(NamedTuple):
     def volumes_for(self, claim: Object) -> list[Object]:
         """Returns the PVs that are pre-bound to the PVC, or else the available ones that match it."""
         volumes = self.volumes.by_index(_FREE_INDEX, claim["spec"].get("storageClassName") or "")
-        kept = [volume for volume in volumes if is_prebound_to(volume, claim)]
-        return kept or [volume for volume in volumes if is_free_volume(volume) and volume_matches_claim(volume, claim)]
+        prebound = [volume for volume in volumes if is_prebound_to(volume, claim)]
+        return prebound or [
+            volume for volume in volumes if is_free_volume(volume) and volume_matches_claim(volume, claim)
+        ]
 
     def nodes_with_capacity(self, claim: Object) -> list[LabelSelector] | None:
         """Returns selectors of the nodes with capacity for the PVC, or None if the driver reports no capacity."""

@@ -1,4 +1,7 @@
-"""Runs the plugins whose results cannot be cached (those without `sign`), in every cycle, on every feasible node."""
+"""Runs the plugins whose results cannot be cached (those without `sign`), in every cycle, on every feasible node.
+
+Upstream: RunFilterPlugins and RunScorePlugins in pkg/scheduler/framework/runtime/framework.go.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ def prepare_filters(
 
 
 def run_filters(filters: Filters, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status | None:
-    """The first rejection; None if the pod fits."""
+    """Runs the filters on a node. Returns the first rejection, or None if the pod fits."""
     for name, method in filters:
         status = call_for_status(name, method, state, pod, node)
         if not status.ok:
@@ -50,7 +53,7 @@ def filter_nodes(
     filters: Filters, state: CycleState, pod: PodInfo, nodes: Mapping[str, NodeInfo], groups: Groups,
     statuses: dict[str, Status],
 ) -> Groups:  # fmt: skip
-    """The nodes of these groups that pass the filters. Adds the status of each other node to `statuses`."""
+    """Returns the groups with only the nodes that pass the filters. Adds each rejection to `statuses`."""
     if not filters:
         return groups
     rejected = {}
@@ -64,14 +67,14 @@ def filter_nodes(
 
 
 def without(groups: Groups, names: Collection[str]) -> Groups:
-    """A copy of the groups without these nodes."""
-    left: Groups = {}
+    """Returns a copy of the groups without these nodes."""
+    remaining: Groups = {}
     for group, buckets in groups.items():
         for score, bucket in buckets.items():
-            names_left = Bucket(name for name in bucket if name not in names)
-            if names_left:
-                left.setdefault(group, {})[score] = names_left
-    return left
+            kept = Bucket(name for name in bucket if name not in names)
+            if kept:
+                remaining.setdefault(group, {})[score] = kept
+    return remaining
 
 
 def score_nodes(

@@ -1,14 +1,15 @@
 """The DRA allocator: allocates devices to ResourceClaims as kube-scheduler does. It does no I/O and reads no clock.
 
-    inventory.set_slice(slice)                    what exists: ResourceSlices, DeviceClasses, DeviceTaintRules
-    in_use.add(claim)                             what is taken: the devices of all allocated claims
+    inventory.set_slice(slice)                    the inventory: ResourceSlices, DeviceClasses, DeviceTaintRules
+    in_use.add(claim)                             the usage: the devices of all allocated claims
     needs = DeviceNeeds(claims, inventory)        once per pod: its unallocated claims, in the pod's order
     found = allocate(needs, node, inventory, in_use)      per node: a DeviceChoice, or a DeviceRejection
     found.allocations(new_uid)                    for the chosen node: the `status.allocation` of each claim
     explain(needs, node, inventory, in_use)       diagnostics: what each request finds on a node
 
-All claims of a pod are allocated together, or none. Objects are plain dicts and never modified. Upstream:
-k8s.io/dynamic-resource-allocation/structured.
+All claims of a pod are allocated together, or none. Objects are plain dicts and never modified.
+
+Upstream: k8s.io/dynamic-resource-allocation/structured.
 """
 
 from __future__ import annotations

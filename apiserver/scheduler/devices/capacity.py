@@ -1,11 +1,12 @@
 """DRA consumable capacity: computes how much of a device's capacity a request consumes.
 
-A device publishes capacities such as {"memory": {"value": "80Gi", "requestPolicy": {…}}}. A request asks for some of them, and
+A device publishes capacities such as {"memory": {"value": "80Gi", "requestPolicy": {…}}}. A request names some of them, and
 the policy rounds the amount up: to one of `validValues`, or to `validRange.min` plus a multiple of `validRange.step`. Of the
 other capacities, the request consumes the policy's `default`, or everything.
 
 Amounts are integers: billionths, the precision of a Kubernetes quantity.
-Source: Kubernetes, staging/src/k8s.io/dynamic-resource-allocation/structured (consumable capacity).
+
+Upstream: k8s.io/dynamic-resource-allocation/structured/internal/experimental/consumable_capacity.go.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ def _round_up(name: str, request: Quantity | None, capacity: Object) -> str:
 
 
 def _unit_of(valid_range: Object) -> int:
-    """Ranges are counted in thousandths, or in whole units if they have smaller fractions or are very large."""
+    """Returns the unit of a range: thousandths, or whole units if it has smaller fractions or is very large."""
     limits = [billionths(valid_range[name]) for name in ("min", "max", "step") if valid_range.get(name) is not None]
     exact = all(limit % _MILLI == 0 and limit // _MILLI <= _MAX for limit in limits)
     return _MILLI if exact and billionths(valid_range["step"]) else _UNIT
@@ -92,7 +93,7 @@ def _round_up_in_range(request: Quantity, valid_range: Object) -> str:
 
 
 def _allows(policy: Object | None, quantity: str) -> bool:
-    """Whether a policy accepts an amount that was rounded up."""
+    """Returns whether a policy accepts an amount that was rounded up."""
     if not policy:
         return True
     amount = billionths(quantity)

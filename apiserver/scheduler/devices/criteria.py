@@ -1,4 +1,7 @@
-"""Matches devices against a request's CEL selectors, capacity and tolerations, regardless of what is in use."""
+"""Matches devices against a request's CEL selectors, capacity and tolerations, regardless of what is in use.
+
+Upstream: the selector matching in k8s.io/dynamic-resource-allocation/structured.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,8 @@ class DeviceMatch(NamedTuple):
     Attributes:
         consumed: The quantity used of each capacity. None if the device does not match.
         reason: Why the device does not match.
-        error: What is wrong with the DeviceClass or the claim, with placeholders for the claim and request names.
+        error: The prefix and message of an error in the DeviceClass or the claim. The prefix has placeholders for the
+            claim and request names.
     """
 
     consumed: dict[str, str] | None = None
@@ -84,7 +88,7 @@ class Criteria:
         ]
         for owner, prefix, spec in owners:
             for number, selector in enumerate(spec.get("selectors") or ()):
-                problem = _find_problem((selector.get("cel") or {}).get("expression", ""), device)
+                problem = _evaluate_selector((selector.get("cel") or {}).get("expression", ""), device)
                 if problem is None:
                     return DeviceMatch(reason=f"excluded by selector #{number} of {owner}")
                 if problem:
@@ -93,12 +97,12 @@ class Criteria:
         try:
             consumed = consume(requests, device.body.get("capacity") or {})
         except CapacityError as error:
-            text = f"checking capacity for device {'/'.join(device.id)}: {error}"
-            return DeviceMatch(error=("claim {claim}, request {request}: ", text))
+            message = f"checking capacity for device {'/'.join(device.id)}: {error}"
+            return DeviceMatch(error=("claim {claim}, request {request}: ", message))
         return DeviceMatch(consumed, reason="without the requested capacity" if consumed is None else "")
 
 
-def _find_problem(expression: str, device: PoolDevice) -> str | None:
+def _evaluate_selector(expression: str, device: PoolDevice) -> str | None:
     """Returns "" if the selector matches, None if it does not, or an error message."""
     try:
         selector = device_selector(expression)

@@ -12,7 +12,7 @@ from apiserver.scheduler.devices.usage import PartialAllocation
 
 
 def explain(needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_use: DevicesInUse) -> list[str]:
-    """Describes broken pools, how many devices each request could get on its own, and why not more.
+    """Describes invalid pools, how many devices each request could get on its own, and why the rest are excluded.
 
     For example "claim default/c, request gpu: 4 devices needed, 2 of 8 fit; 5 in use, 1 tainted".
     """
@@ -29,15 +29,15 @@ def explain(needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_u
             else:
                 found.append(device)
         needed = "all" if request.number is None else str(request.number)
-        text = f"{needed} devices needed, {len(found)} of {len(found) + sum(obstacles.values())} fit"
+        summary = f"{needed} devices needed, {len(found)} of {len(found) + sum(obstacles.values())} fit"
         reasons = ", ".join(f"{count} {obstacle}" for obstacle, count in obstacles.most_common())
-        phrases = [text, *([reasons] if reasons else ()), *_groups(needs, request, found)]
+        phrases = [summary, *([reasons] if reasons else ()), *_groups(needs, request, found)]
         lines.append(f"claim {needs.name_of(request)}, request {request.name}: {'; '.join(phrases)}")
     return lines
 
 
 def _find_obstacle(usage: PartialAllocation, request: DeviceRequest, device: PoolDevice) -> str:
-    """Why the request cannot get the device, or ""."""
+    """Returns the reason why the request cannot get the device, or ""."""
     _, reason, error = request.criteria.match(device)
     if reason or error:
         return reason or "for which a selector cannot be evaluated"
@@ -46,12 +46,12 @@ def _find_obstacle(usage: PartialAllocation, request: DeviceRequest, device: Poo
     except DeviceAllocationError:
         return "excluded by a constraint"
     if not obstacle:
-        usage.give_back()
+        usage.undo_pick()
     return obstacle
 
 
 def _groups(needs: DeviceNeeds, request: DeviceRequest, devices: list[PoolDevice]) -> list[str]:
-    """How many of the devices can be taken together, for each constraint."""
+    """Describes, for each constraint, how many of the devices can be allocated together."""
     found = []
     for constraint in [needs.constraints[number] for number in request.constraints] if devices else ():
         sizes = Counter(str(device.attribute(constraint.attribute)) for device in devices)

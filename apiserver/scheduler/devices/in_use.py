@@ -1,4 +1,7 @@
-"""Tracks the devices and capacity that allocated ResourceClaims use."""
+"""Tracks the devices and capacity that allocated ResourceClaims use.
+
+Upstream: pkg/scheduler/framework/plugins/dynamicresources/allocateddevices.go.
+"""
 
 from __future__ import annotations
 
@@ -27,17 +30,17 @@ class PoolUse:
         self.shares: Counter[str] = Counter()
         self.amounts: dict[str, Counter[str]] = {}
 
-    def change(self, result: Object, by: int) -> None:
-        """Adds (`by` is 1) or removes (-1) an allocation result."""
+    def change(self, result: Object, delta: int) -> None:
+        """Adds (`delta` is 1) or removes (-1) an allocation result."""
         name = result["device"]
         counts = self.shares if result.get("shareID") else self.whole
-        counts[name] += by
+        counts[name] += delta
         if not counts[name]:
             del counts[name]
         if result.get("shareID"):
             amounts = self.amounts.setdefault(name, Counter())
             for capacity, quantity in (result.get("consumedCapacity") or {}).items():
-                amounts[capacity] += by * billionths(quantity)
+                amounts[capacity] += delta * billionths(quantity)
             if name not in self.shares:
                 del self.amounts[name]
 
@@ -57,7 +60,7 @@ class DevicesInUse:
         self._pools: dict[PoolId, PoolUse] = {}
 
     def add(self, claim: Object) -> None:
-        """Replaces what was known about the claim. A claim without `status.allocation` uses nothing, nor does admin access."""
+        """Adds or replaces a claim. A claim without `status.allocation` uses no devices, nor does admin access."""
         uid = claim["metadata"]["uid"]
         results = claim_devices(claim)
         if self._claims.get(uid, []) == results:
@@ -69,12 +72,12 @@ class DevicesInUse:
     def remove(self, uid: str) -> None:
         self._change(self._claims.pop(uid, ()), -1)
 
-    def _change(self, results: Iterable[Object], by: int) -> None:
+    def _change(self, results: Iterable[Object], delta: int) -> None:
         for result in results:
             if not result.get("adminAccess"):
                 id = result["driver"], result["pool"]
                 pool = self._pools.setdefault(id, PoolUse())
-                pool.change(result, by)
+                pool.change(result, delta)
                 if not pool.whole and not pool.shares:
                     del self._pools[id]
 

@@ -1,6 +1,6 @@
 """The device inventory: ResourceSlices, DeviceClasses and DeviceTaintRules, and the pools that each node reaches.
 
-Source: Kubernetes, Dynamic Resource Allocation.
+Upstream: k8s.io/dynamic-resource-allocation/resourceslice/tracker, and GatherPools in the package structured.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ class NodePools(NamedTuple):
 
 
 class DeviceInventory:
-    """ResourceSlices, DeviceClasses and DeviceTaintRules. Kept up to date one object at a time, as informers report changes.
+    """An index of ResourceSlices, DeviceClasses and DeviceTaintRules, updated incrementally from informer events.
 
     The methods `set_…` add an object or replace the one with the same name.
     """
 
     def __init__(self) -> None:
         self._slices: dict[str, Slice] = {}
-        # By pool, by node, and those that are not for one node; each by name.
+        # The slices by pool, by node, and those that are not local to one node. The inner keys are slice names.
         self._of_pool: dict[PoolId, dict[str, Slice]] = {}
         self._of_node: dict[str, dict[str, Slice]] = {}
         self._shared: dict[str, Slice] = {}
-        # By node; and by pool and its slices that count for a node.
+        # The cached pools: by node, and by pool and the slices of it that a node reaches.
         self._found: dict[str, NodePools] = {}
         self._built: dict[PoolId, dict[tuple[Slice, ...], Pool | None]] = {}
         self._classes: dict[str, Object] = {}
@@ -51,22 +51,22 @@ class DeviceInventory:
         self.remove_slice(name)
         new = self._slices[name] = Slice(slice, self._rules.values())
         self._of_pool.setdefault(new.pool, {})[name] = new
-        self._near(new)[name] = new
-        self._forget(new.pool)
+        self._index_for(new)[name] = new
+        self._invalidate(new.pool)
 
     def remove_slice(self, name: str) -> None:
         old = self._slices.pop(name, None)
         if old is None:
             return
-        self._forget(old.pool)
+        self._invalidate(old.pool)
         del self._of_pool[old.pool][name]
-        del self._near(old)[name]
+        del self._index_for(old)[name]
         if not self._of_pool[old.pool]:
             del self._of_pool[old.pool]
         if old.node_name and not self._of_node[old.node_name]:
             del self._of_node[old.node_name]
 
-    def _near(self, slice: Slice) -> dict[str, Slice]:
+    def _index_for(self, slice: Slice) -> dict[str, Slice]:
         return self._of_node.setdefault(slice.node_name, {}) if slice.node_name else self._shared
 
     def nodes_of(self, pool: PoolId) -> list[str] | None:
@@ -74,7 +74,7 @@ class DeviceInventory:
         names = dict.fromkeys(each.node_name for each in self._of_pool.get(pool, {}).values())
         return None if "" in names else list(names)
 
-    def _forget(self, pool: PoolId) -> None:
+    def _invalidate(self, pool: PoolId) -> None:
         """Invalidates the cached pools of the nodes that reach this pool."""
         self._built.pop(pool, None)
         names = self.nodes_of(pool)
@@ -84,7 +84,7 @@ class DeviceInventory:
             self._found.pop(name, None)
 
     def pools_for(self, node: NodeLike) -> list[Pool]:
-        """The pools that the node reaches, in the order in which their devices are tried."""
+        """Returns the pools that the node reaches, in the order in which their devices are tried."""
         found = self._found.get(node.name)
         if found is None or (found.labels is not node.labels and found.labels != node.labels):
             if len(self._found) >= MAX_NODES:
@@ -93,22 +93,22 @@ class DeviceInventory:
         return found.pools
 
     def _find_pools(self, node: NodeLike) -> list[Pool]:
-        near: dict[PoolId, list[Slice]] = {}
+        reachable: dict[PoolId, list[Slice]] = {}
         for _, each in sorted({**self._of_node.get(node.name, {}), **self._shared}.items()):
             if each.is_for(node):
-                near.setdefault(each.pool, []).append(each)
-        pools = [self._build(id, tuple(slices), node) for id, slices in sorted(near.items())]
+                reachable.setdefault(each.pool, []).append(each)
+        pools = [self._build(id, tuple(slices), node) for id, slices in sorted(reachable.items())]
         return sorted((pool for pool in pools if pool is not None), key=lambda pool: pool.has_conditions)
 
-    def _build(self, id: PoolId, near: tuple[Slice, ...], node: NodeLike) -> Pool | None:
-        """Nodes that reach the same slices share the result, unless each device selects its nodes."""
-        every = list(self._of_pool[id].values())
-        if any(each.spec.get("perDeviceNodeSelection") for each in near):
-            return build_pool(near, every, node)
+    def _build(self, id: PoolId, reachable: tuple[Slice, ...], node: NodeLike) -> Pool | None:
+        """Builds a pool. Nodes that reach the same slices share the result, unless each device selects its nodes."""
+        all_slices = list(self._of_pool[id].values())
+        if any(each.spec.get("perDeviceNodeSelection") for each in reachable):
+            return build_pool(reachable, all_slices, node)
         built = self._built.setdefault(id, {})
-        if near not in built:
-            built[near] = build_pool(near, every, node)
-        return built[near]
+        if reachable not in built:
+            built[reachable] = build_pool(reachable, all_slices, node)
+        return built[reachable]
 
     # ---- DeviceClasses and DeviceTaintRules ----
 
@@ -146,4 +146,4 @@ class DeviceInventory:
     def _apply_rules(self) -> None:
         for each in self._slices.values():
             if each.set_rules(self._rules.values()):
-                self._forget(each.pool)
+                self._invalidate(each.pool)

@@ -15,7 +15,7 @@ from apiserver.scheduler.devices.inventory import DeviceInventory
 from apiserver.scheduler.devices.pools import PoolDevice
 
 Scopes = Mapping[int, Sequence[str]]
-"""The names of the requests to which constraints apply, by the index of the constraint. No names: all requests of the claim."""
+"""The names of the requests that each constraint applies to, by constraint index. Empty means all of the claim."""
 
 
 class DeviceAllocationError(Exception):
@@ -91,10 +91,13 @@ class DeviceNeeds:
             for request in spec.get("requests") or ():
                 alternatives = [request["exactly"]] if request.get("exactly") else request.get("firstAvailable")
                 if not alternatives:
-                    text = f"resource claim {self._name(claim)}, request {request['name']}: unknown request type"
-                    raise DeviceAllocationError(text)
+                    message = f"resource claim {self._name(claim)}, request {request['name']}: unknown request type"
+                    raise DeviceAllocationError(message)
                 self.requests.append(
-                    [_read(claim, request["name"], alternative, scopes, inventory) for alternative in alternatives]
+                    [
+                        _parse_request(claim, request["name"], alternative, scopes, inventory)
+                        for alternative in alternatives
+                    ]
                 )
 
     def _name(self, claim: int) -> str:
@@ -102,21 +105,24 @@ class DeviceNeeds:
         return f"{metadata.get('namespace', '')}/{metadata['name']}"
 
     def name_of(self, request: DeviceRequest) -> str:
-        """The name of the request's claim, with its namespace."""
+        """Returns the name of the request's claim, with its namespace."""
         return self._name(request.claim)
 
     def consumption(self, request: DeviceRequest, device: PoolDevice) -> dict[str, str] | None:
-        """Returns the capacity that the request would consume, or None if the device does not match. Raises
-        DeviceAllocationError.
+        """Returns the capacity that the request would consume, or None if the device does not match.
+
+        Raises DeviceAllocationError.
         """
         consumed, _, error = request.criteria.match(device)
         if error is not None:
-            prefix, text = error
-            raise DeviceAllocationError(prefix.format(claim=self.name_of(request), request=request.own_name) + text)
+            prefix, message = error
+            raise DeviceAllocationError(prefix.format(claim=self.name_of(request), request=request.own_name) + message)
         return consumed
 
 
-def _read(claim: int, parent: str, alternative: Object, scopes: Scopes, inventory: DeviceInventory) -> DeviceRequest:
+def _parse_request(
+    claim: int, parent: str, alternative: Object, scopes: Scopes, inventory: DeviceInventory
+) -> DeviceRequest:
     """Parses `exactly` or one subrequest of the request named `parent`."""
     own_name = alternative.get("name") or parent
     name = f"{parent}/{own_name}" if "name" in alternative else parent

@@ -1,4 +1,7 @@
-"""The candidate devices of each request on a node, pruned before the backtracking search."""
+"""The candidate devices of each request on a node, pruned before the backtracking search.
+
+Upstream: the request setup of the allocator in k8s.io/dynamic-resource-allocation/structured.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds
 from apiserver.scheduler.devices.pools import DeviceId, Pool, PoolDevice
 
 MAX_DEVICES = 32
-"""The number of devices in the allocation of one claim (AllocationResultsMaxSize)."""
+"""The maximum number of devices in the allocation of one claim (AllocationResultsMaxSize)."""
 
 
 class Option(NamedTuple):
@@ -26,7 +29,7 @@ class Options:
 
     Attributes:
         of_requests: The options of each request.
-        least: The smallest size among the options of each request.
+        min_sizes: The smallest size among the options of each request.
         may_fail: Whether trying some device is an error, because a selector fails for it or a constraint excludes it
             from "All". Other devices may be chosen first.
         are_enough: False if the search can find neither a solution nor an error.
@@ -34,7 +37,7 @@ class Options:
 
     def __init__(self, needs: DeviceNeeds, pools: list[Pool], in_use: DevicesInUse) -> None:
         self.of_requests: list[list[Option]] = []
-        self.least: list[int] = []
+        self.min_sizes: list[int] = []
         self.may_fail = False
         self.are_enough = True
         self._needs = needs
@@ -45,7 +48,7 @@ class Options:
         for requests in needs.requests:
             options = [self._option(request) for request in requests]
             self.of_requests.append(options)
-            self.least.append(min(option.size for option in options))
+            self.min_sizes.append(min(option.size for option in options))
             self._check_limit(requests[0], totals)
             self.are_enough &= any(0 < size <= len(devices) for _, devices, size in options)
             request, devices, size = options[0]
@@ -59,7 +62,7 @@ class Options:
             self._apply_constraint(number)
 
     def _apply_constraint(self, number: int) -> None:
-        """Removes devices whose value of the constraint's attribute too few others have."""
+        """Prunes devices whose value of the constraint's attribute is shared by too few other devices."""
         constraint, total = self._needs.constraints[number], 0
         groups: dict[str, dict[DeviceId, None]] = {}
         affected = [
@@ -85,13 +88,13 @@ class Options:
 
     def _check_limit(self, request: DeviceRequest, totals: Counter[int]) -> None:
         """Enforces MAX_DEVICES. `totals` has the minimum number of devices of the earlier requests, by claim."""
-        least, total = self.least[-1], totals[request.claim]
-        if least > MAX_DEVICES - total:
+        min_size, total = self.min_sizes[-1], totals[request.claim]
+        if min_size > MAX_DEVICES - total:
             raise DeviceAllocationError(
-                f"claim {self._needs.name_of(request)}, request {request.name.partition('/')[0]}: adding {least} devices "
+                f"claim {self._needs.name_of(request)}, request {request.name.partition('/')[0]}: adding {min_size} devices "
                 f"exceeds the claim limit of {MAX_DEVICES}, with {total} already accounted for"
             )
-        totals[request.claim] += least
+        totals[request.claim] += min_size
 
     def _option(self, request: DeviceRequest) -> Option:
         if request.number is None:

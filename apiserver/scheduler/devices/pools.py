@@ -3,7 +3,7 @@
 A driver publishes a pool in one or more slices of the same generation. While the driver replaces them, those with an older
 generation are ignored. Devices are allocated only from pools that are complete and valid.
 
-Source: Kubernetes, staging/src/k8s.io/dynamic-resource-allocation/structured (pools); ResourceSlice in the API reference.
+Upstream: k8s.io/dynamic-resource-allocation/structured/internal/stable/pools_stable.go.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ class PoolDevice:
         self.matches: dict[Any, Any] = {}
 
     def attribute(self, name: str) -> Object | None:
-        """The attribute with a qualified name, such as {"string": "a100"}. In a slice, the driver's own domain may be missing."""
+        """Returns the attribute with a qualified name, such as {"string": "a100"}, or None.
+
+        A slice may omit the driver's own domain from the name.
+        """
         attributes = self.body.get("attributes") or {}
         domain, _, own_name = name.partition("/")
         found = attributes.get(name)
@@ -93,20 +96,20 @@ class Slice:
         return has_changed
 
     def devices_for(self, node: NodeLike) -> list[PoolDevice]:
-        """The devices that the node reaches."""
+        """Returns the devices that the node reaches."""
         if self.spec.get("perDeviceNodeSelection"):
             return [device for device in self.devices if _selects(device.body, node)]
         return self.devices if _selects(self.spec, node) else []
 
     def is_for(self, node: NodeLike) -> bool:
-        """Whether the slice counts for the node. A slice without devices may contain counters."""
+        """Returns whether the slice applies to the node. A slice without devices may contain counters."""
         if self.spec.get("perDeviceNodeSelection"):
             return bool(self.devices_for(node))
         return _selects(self.spec, node)
 
 
 def _selects(spec: Object, node: NodeLike) -> bool:
-    """Whether a slice's spec or a device selects the node, by nodeName, allNodes or nodeSelector."""
+    """Returns whether a slice's spec or a device selects the node, by nodeName, allNodes or nodeSelector."""
     if spec.get("nodeName"):
         return bool(spec["nodeName"] == node.name)
     if spec.get("allNodes"):
@@ -137,31 +140,32 @@ class Pool:
         self.matching: dict[Any, Any] = {}
 
 
-def build_pool(near: Sequence[Slice], every: Sequence[Slice], node: NodeLike) -> Pool | None:
-    """Builds a pool from the node's slices (`near`) and all its slices (`every`). Returns None if the former are
-    outdated.
+def build_pool(reachable: Sequence[Slice], all_slices: Sequence[Slice], node: NodeLike) -> Pool | None:
+    """Builds a pool from the slices that the node reaches and all its slices.
+
+    Returns None if the reachable slices are outdated.
     """
-    generation = max(each.generation for each in near)
-    near = [each for each in near if each.generation == generation]
-    size = near[0].spec["pool"].get("resourceSliceCount", 1)
-    if len(near) == size:
-        every = near
-    elif any(each.generation > generation for each in every):
+    generation = max(each.generation for each in reachable)
+    reachable = [each for each in reachable if each.generation == generation]
+    size = reachable[0].spec["pool"].get("resourceSliceCount", 1)
+    if len(reachable) == size:
+        all_slices = reachable
+    elif any(each.generation > generation for each in all_slices):
         return None
     else:
-        every = [each for each in every if each.generation == generation]
-    id = near[0].pool
-    if len(every) != size:
+        all_slices = [each for each in all_slices if each.generation == generation]
+    id = reachable[0].pool
+    if len(all_slices) != size:
         pool = Pool(id, problem="some of its slices are missing")
         pool.is_incomplete = True
         return pool
-    problem = _find_duplicate(near) or _find_wrong_counter(every)
+    problem = _find_duplicate(reachable) or _find_invalid_counter(all_slices)
     if problem:
         return Pool(id, problem=problem)
-    pool = Pool(id, [device for each in near if not _has_counters(each) for device in each.devices_for(node)])
-    pool.has_conditions = any(each.has_conditions for each in near)
-    pool.counters = _counters(every)
-    for each in every:
+    pool = Pool(id, [device for each in reachable if not _has_counters(each) for device in each.devices_for(node)])
+    pool.has_conditions = any(each.has_conditions for each in reachable)
+    pool.counters = _counters(all_slices)
+    for each in all_slices:
         for device in each.devices:
             if device.consumes:
                 pool.users.setdefault(device.id[2], []).append(device)
@@ -191,7 +195,7 @@ def _find_duplicate(slices: Iterable[Slice]) -> str:
     return ""
 
 
-def _find_wrong_counter(slices: Sequence[Slice]) -> str:
+def _find_invalid_counter(slices: Sequence[Slice]) -> str:
     sets: dict[str, Object] = {}
     for each in slices:
         for counter_set in each.spec.get("sharedCounters") or ():

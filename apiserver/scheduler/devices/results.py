@@ -13,11 +13,11 @@ from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds
 from apiserver.scheduler.devices.usage import Pick
 
 MAX_ALTERNATIVES = 8
-"""The number of alternatives that a request can have (FirstAvailableDeviceRequestMaxSize)."""
+"""The maximum number of alternatives of a request (FirstAvailableDeviceRequestMaxSize)."""
 
 
 class DeviceRejection(NamedTuple):
-    """Why a node lacks the devices, in kube-scheduler's words, such as "cannot allocate all claims"."""
+    """The reason why a node lacks the devices, with upstream's message, such as "cannot allocate all claims"."""
 
     reason: str
 
@@ -25,8 +25,9 @@ class DeviceRejection(NamedTuple):
 class DeviceChoice:
     """The devices found for the claims of a pod on one node.
 
-    score: how good the chosen alternatives are: the sum of 8 for each request with its first alternative, 7 with its second one,
-    and so on. It has to be normalized.
+    Attributes:
+        score: The preference score of the chosen alternatives, before normalization. Each request adds 8 for its first
+            alternative, 7 for its second, and so on.
     """
 
     __slots__ = ("score", "_needs", "_picks", "_node_name")
@@ -44,9 +45,9 @@ class DeviceChoice:
             )
 
     def allocations(self, new_uid: Callable[[], str]) -> list[Object]:
-        """The `status.allocation` of each claim, in the order of the claims, without `allocationTimestamp`.
+        """Returns the `status.allocation` of each claim, in the order of the claims, without `allocationTimestamp`.
 
-        new_uid: returns a new UUID. It becomes the shareID of a device that several claims share.
+        `new_uid` returns a new UUID, which becomes the shareID of a device that several claims share.
         """
         requests = self._chosen()
         found: list[Object] = []
@@ -61,7 +62,7 @@ class DeviceChoice:
         return found
 
     def _chosen(self) -> list[DeviceRequest]:
-        """The chosen alternative (firstAvailable subrequest) of each request."""
+        """Returns the chosen alternative (firstAvailable subrequest) of each request."""
         return list({pick.request: None for pick in self._picks})
 
 
@@ -84,7 +85,10 @@ def _result(pick: Pick, new_uid: Callable[[], str]) -> Object:
 
 
 def _config(spec: Object, requests: list[DeviceRequest]) -> list[Object]:
-    """The configurations of the classes, each once, then those of the claim. Without `requests`, one applies to all."""
+    """Returns the configurations of the classes, each once, then those of the claim.
+
+    An entry without `requests` applies to all requests.
+    """
     of_class: dict[str, list[DeviceRequest]] = {}
     for request in requests:
         of_class.setdefault(request.criteria.device_class["metadata"]["name"], []).append(request)
@@ -111,7 +115,7 @@ def _is_named(request: DeviceRequest, names: list[str]) -> bool:
 
 
 def _node_selector(picks: Iterable[Pick], node_name: str) -> Object | None:
-    """Selects the nodes that can access all picked devices. None if every node can."""
+    """Returns a selector for the nodes that can access all picked devices, or None if every node can."""
     term: Object = {}
     for pick in picks:
         spec = pick.device.slice["spec"]

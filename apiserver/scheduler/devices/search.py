@@ -4,7 +4,7 @@ Requests are served in their order, alternatives in the order of preference, and
 solution is taken. If a later request finds nothing, the search backtracks. The devices of one request are
 always taken in the inventory's order, since another order would give the same allocation.
 
-Source: Kubernetes, staging/src/k8s.io/dynamic-resource-allocation/structured (allocator).
+Upstream: k8s.io/dynamic-resource-allocation/structured/allocator.go.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ MAX_STEPS = 20_000
 
 
 class TooManyStepsError(Exception):
-    """The search is given up after MAX_STEPS."""
+    """The search exceeded MAX_STEPS."""
 
 
 class SearchStep(NamedTuple):
-    """What is left to do after a choice: `missing` devices for the request at `position`, the next one from `devices[start:]`."""
+    """The remaining work after a choice: `missing` devices for the request at `position`, from `devices[start:]`."""
 
     position: int
     option: Option
@@ -49,9 +49,9 @@ class Search:
         self._steps = 0
 
     def run(self) -> bool:
-        """Whether there are devices for all requests. Raises DeviceAllocationError and TooManyStepsError."""
+        """Returns whether there are devices for all requests. Raises DeviceAllocationError or TooManyStepsError."""
         requests = self._options.of_requests
-        # Partial allocations that are known dead ends, in any order of the same devices.
+        # These partial allocations are known dead ends, in any order of the same devices.
         dead_ends: set[Hashable] = set()
         levels = [(0, self._choose_option(0))] if requests else []
         while levels:
@@ -69,17 +69,19 @@ class Search:
                 levels.append((position + 1, self._choose_option(position + 1)))
         return not requests
 
-    # Each level is a generator. It yields what is left to do after a choice, and undoes the choice when it is continued.
+    # Each level is a generator. It yields the remaining work after a choice, and undoes the choice when it is resumed.
 
     def _choose_option(self, position: int) -> Iterator[SearchStep]:
-        options, least = self._options.of_requests, self._options.least
+        options, min_sizes = self._options.of_requests, self._options.min_sizes
         claim = options[position][0].request.claim
-        others = sum(pick.request.claim == claim for pick in self._usage.picks)
-        others += sum(
-            least[later] for later in range(position + 1, len(least)) if options[later][0].request.claim == claim
+        reserved = sum(pick.request.claim == claim for pick in self._usage.picks)
+        reserved += sum(
+            min_sizes[later]
+            for later in range(position + 1, len(min_sizes))
+            if options[later][0].request.claim == claim
         )
         for option in options[position]:
-            if 0 < option.size <= MAX_DEVICES - others:
+            if 0 < option.size <= MAX_DEVICES - reserved:
                 yield SearchStep(position, option, option.size, 0)
 
     def _choose_device(self, step: SearchStep) -> Iterator[SearchStep]:
@@ -92,7 +94,7 @@ class Search:
                 raise TooManyStepsError
             if not self._usage.take(request, devices[index]):
                 yield SearchStep(position, option, missing - 1, index + 1)
-                self._usage.give_back()
+                self._usage.undo_pick()
 
 
 def allocate(

@@ -1,4 +1,7 @@
-"""The partial allocation of a search: the devices, capacity and counters that are picked so far."""
+"""The partial allocation of a search: the devices, capacity and counters that are picked so far.
+
+Upstream: the state of the allocator in k8s.io/dynamic-resource-allocation/structured.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds
 from apiserver.scheduler.devices.pools import CounterName, DeviceId, Pool, PoolDevice, PoolId
 
 IN_USE, TAINTED, NO_COUNTERS, NO_CAPACITY = "in use", "tainted", "without free counters", "without free capacity"
-"""Reasons why a matching device cannot be picked, other than constraints."""
+"""The reasons why a matching device cannot be picked, other than constraints."""
 
 
 class Pick(NamedTuple):
@@ -33,13 +36,13 @@ class PartialAllocation:
         self._needs = needs
         self._pools = pools
         self._in_use = in_use
-        # The claims that hold a whole device; the number of shares of a shared one, and what these consume.
+        # For each device: the claims that hold it whole, or its number of shares and the capacity that they consume.
         self._holders: dict[DeviceId, list[int]] = {}
         self._shares: Counter[DeviceId] = Counter()
         self._amounts: dict[DeviceId, Counter[str]] = {}
-        # The attributes to which each constraint applies.
+        # The attribute values of the picked devices, for each constraint.
         self._values: list[list[Object]] = [[] for _ in needs.constraints]
-        # What is left of the shared counters of each pool.
+        # The remaining shared counters of each pool.
         self._counters: dict[PoolId, Counter[CounterName]] = {}
 
     def take(self, request: DeviceRequest, device: PoolDevice) -> str:
@@ -66,34 +69,34 @@ class PartialAllocation:
         self._count(pick, 1)
         return ""
 
-    def give_back(self) -> None:
+    def undo_pick(self) -> None:
         """Removes the last pick."""
         self._count(self.picks.pop(), -1)
 
     def state(self) -> Hashable:
-        """Everything on which later choices depend."""
+        """Returns a hashable key of everything that later choices depend on."""
         picks = Counter(
             (id(device), request.claim, request.constraints, request.criteria if device.is_shared else None)
             for request, device, _, _ in self.picks
         )
         return frozenset(picks.items())
 
-    def _count(self, pick: Pick, by: int) -> None:
-        """Adds (`by` is 1) or removes (-1) a pick."""
+    def _count(self, pick: Pick, delta: int) -> None:
+        """Adds (`delta` is 1) or removes (-1) a pick."""
         device = pick.device
         if device.is_shared:
-            self._shares[device.id] += by
+            self._shares[device.id] += delta
             amounts = self._amounts.setdefault(device.id, Counter())
             for name, amount in pick.consumed.items():
-                amounts[name] += by * billionths(amount)
-        elif by > 0:
+                amounts[name] += delta * billionths(amount)
+        elif delta > 0:
             self._holders.setdefault(device.id, []).append(pick.request.claim)
         else:
             self._holders[device.id].pop()
         for counter, used in device.consumes if pick.uses_counters else ():
-            self._counters[device.id[:2]][counter] -= by * used
+            self._counters[device.id[:2]][counter] -= delta * used
         for number in pick.request.constraints:
-            if by > 0:
+            if delta > 0:
                 self._values[number].append(device.attribute(self._needs.constraints[number].attribute) or {})
             else:
                 self._values[number].pop()
@@ -133,7 +136,7 @@ class PartialAllocation:
 
 
 def _free_counters(pool: Pool, in_use: DevicesInUse) -> Counter[CounterName]:
-    """What allocated devices leave of a pool's counters: less than 0 if the driver has changed the slices since."""
+    """Returns a pool's counters minus their allocated use. They can be negative if the driver changed the slices."""
     free = Counter(pool.counters)
     use = in_use.of_pool(pool.id)
     for name in {**use.whole, **use.shares}:

@@ -43,9 +43,10 @@ def default_plugins(
     clock: TimerClock | None = None,
     devices: DeviceClaims | None = None,
 ) -> list[WeightedPlugin]:
-    """New plugins of the default profile, in order. arguments: keyword arguments by plugin. Raises PluginError.
+    """Creates the plugins of the default profile, in order. Raises PluginError.
 
-    devices: shared by all profiles of a scheduler, so that two of them never allocate the same device.
+    `arguments` holds keyword arguments by plugin name. `devices` is shared by all profiles of a scheduler, so that two
+    of them never allocate the same device.
     """
     devices = devices or DeviceClaims()
 

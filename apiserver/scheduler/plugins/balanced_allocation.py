@@ -1,11 +1,10 @@
 """NodeResourcesBalancedAllocation: prefers nodes on which the pod balances CPU and memory utilization.
 
-    75   the pod does not change how even it is       100   it becomes as even as possible       50   as uneven as possible
+The score is 75 if the pod leaves the balance unchanged, 100 for the greatest improvement, and 50 for the greatest
+deterioration. A pod without requests scores 0 on every node. The formula is that of kube-scheduler 1.36; earlier
+versions scored only the balance with the pod.
 
-A pod without requests changes nothing, so its score is 0 on every node.
-Source of the formula: kube-scheduler 1.36; earlier ones rated only how even the use is with the pod.
-
-Upstream: pkg/scheduler/framework/plugins/noderesources.
+Upstream: pkg/scheduler/framework/plugins/noderesources/balanced_allocation.go.
 """
 
 from __future__ import annotations
@@ -32,16 +31,14 @@ class NodeResourcesBalancedAllocation:
         return MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + with_pod - _balance(node, {})) // 2
 
 
-def _balance(node: NodeInfo, more: Mapping[str, int]) -> int:
-    """The balance with the requests `more` added: 100 for equal CPU and memory utilization, 50 for one full and one
-    idle.
-    """
+def _balance(node: NodeInfo, extra: Mapping[str, int]) -> int:
+    """Returns the balance with `extra` requests added: 100 for equal utilization, 50 for one full and one idle."""
     shares = []
     for resource in SCORED_RESOURCES:
         capacity = node.allocatable.get(resource, 0)
         if capacity:
-            asked = node.requested.get(resource, 0) + more.get(resource, 0)
-            shares.append(min(asked / capacity, 1.0))
+            requested = node.requested.get(resource, 0) + extra.get(resource, 0)
+            shares.append(min(requested / capacity, 1.0))
     # The standard deviation of two numbers is half their difference; that of one is 0.
     deviation = abs(shares[0] - shares[-1]) / 2 if shares else 0.0
     return int((1 - deviation) * MAX_NODE_SCORE)

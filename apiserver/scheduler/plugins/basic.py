@@ -1,4 +1,7 @@
-"""The small built-in plugins, from SchedulingGates to DefaultBinder, in the order in which they run."""
+"""The small built-in plugins, from SchedulingGates to DefaultBinder, in the order in which they run.
+
+Upstream: the packages of the same names in pkg/scheduler/framework/plugins, and queuesort.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ CORDON = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 
 
 class SchedulingGates:
-    """A pod with spec.schedulingGates does not enter the queue."""
+    """Keeps pods with spec.schedulingGates out of the queue."""
 
     name = "SchedulingGates"
     events = ("Pod/Update",)
@@ -47,7 +50,7 @@ class PrioritySort:
 
 
 class NodeUnschedulable:
-    """Only pods that tolerate the taint of a cordoned node (spec.unschedulable) fit on it."""
+    """Filters out cordoned nodes (spec.unschedulable), unless the pod tolerates their taint."""
 
     name = "NodeUnschedulable"
     events = ("Node/Add", "Node/Update")
@@ -62,7 +65,7 @@ class NodeUnschedulable:
 
 
 class NodeName:
-    """A pod with spec.nodeName fits on that node only."""
+    """Filters out all nodes but the one in the pod's spec.nodeName, if that is set."""
 
     name = "NodeName"
     events = ("Node/Add",)
@@ -77,7 +80,7 @@ class NodeName:
 
 
 class TaintToleration:
-    """Filters nodes by taints that the pod does not tolerate; those with PreferNoSchedule only lower the score."""
+    """Filters nodes by taints that the pod does not tolerate. PreferNoSchedule taints only lower the score."""
 
     name = "TaintToleration"
     events = ("Node/Add", "Node/Update")
@@ -100,7 +103,7 @@ class TaintToleration:
 
 
 class NodePorts:
-    """Two pods on a node cannot use the same host port; 0.0.0.0 conflicts with every address."""
+    """Filters out nodes where one of the pod's host ports is in use. 0.0.0.0 conflicts with every address."""
 
     name = "NodePorts"
     events = ("Node/Add", "Pod/Delete")
@@ -115,7 +118,7 @@ class NodePorts:
 
 
 class NodeDeclaredFeatures:
-    """A pod fits only on nodes whose kubelet has the features that it needs."""
+    """Filters out nodes whose kubelet lacks a feature that the pod needs."""
 
     name = "NodeDeclaredFeatures"
     events = ("Node/Add", "Node/Update")
@@ -141,7 +144,7 @@ class DefaultBinder:
 
     async def bind(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
         if self._client is None:
-            return error("no API server to tell")
+            return error("no API server to bind the pod with")
         try:
             await self._client.bind(pod.key.name, pod.key.namespace, node_name, uid=pod.key.uid)
         except StatusError as rejection:

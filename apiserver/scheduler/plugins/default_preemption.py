@@ -6,7 +6,7 @@ order: the fewest PDB violations, the lowest priority of its most important vict
 fewest victims, and the latest start of the most important victims. scheduler.py deletes the victims. Until they are
 gone, the pod is nominated for the node.
 
-Source: Kubernetes, Pod Priority and Preemption; pkg/scheduler/framework/preemption.
+Upstream: pkg/scheduler/framework/plugins/defaultpreemption and pkg/scheduler/framework/preemption.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ NOT_HELPFUL = unschedulable("Preemption is not helpful for scheduling")
 
 
 def _importance(pod: PodInfo) -> tuple[int, str]:
-    """A sort key: pods with a higher priority come first, then those that were started earlier."""
+    """Returns a sort key that orders pods by descending priority, then by start time."""
     return -pod.priority, pod.start_time
 
 
@@ -37,7 +37,7 @@ def _protected(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]]) -> list[
     rules = [
         (pdb["metadata"]["namespace"], label_selector_of((pdb.get("spec") or {}).get("selector")), pdb) for pdb in pdbs
     ]
-    left = [int((pdb.get("status") or {}).get("disruptionsAllowed") or 0) for _, _, pdb in rules]
+    allowed = [int((pdb.get("status") or {}).get("disruptionsAllowed") or 0) for _, _, pdb in rules]
     protected = []
     for pod in pods:
         violates = False
@@ -45,8 +45,8 @@ def _protected(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]]) -> list[
             if namespace != pod.key.namespace or not selector.matches(pod.labels):
                 continue
             if pod.key.name not in ((pdb.get("status") or {}).get("disruptedPods") or {}):
-                left[index] -= 1
-                violates = violates or left[index] < 0
+                allowed[index] -= 1
+                violates = violates or allowed[index] < 0
         if violates:
             protected.append(pod)
     return protected
@@ -75,7 +75,7 @@ def select_victims(
 
 
 def rank(candidate: Candidate) -> tuple[Any, ...]:
-    """A sort key for all criteria but the last one; smaller is better."""
+    """Returns a sort key for all criteria but the last one. Smaller is better."""
     victims = candidate.victims
     priorities = [victim.priority + 2**31 for victim in victims]  # so that more victims have a larger sum
     return candidate.violations, priorities[0] if priorities else 0, sum(priorities), len(victims)
@@ -103,10 +103,9 @@ class DefaultPreemption:
 
     def __init__(self) -> None:
         self._pdbs: Callable[[], Iterable[dict[str, Any]]] = tuple
-        self._class: Hashable = None  # of the last preemptor
-        self._known: dict[
-            str, tuple[NodeInfo, list[PodKey], Candidate | Status]
-        ] = {}  # results for this class, by node
+        self._class: Hashable = None  # the equivalence class of the last preemptor
+        # The cached results for this class, by node.
+        self._results: dict[str, tuple[NodeInfo, list[PodKey], Candidate | Status]] = {}
 
     def use(self, informers: InformerFactory) -> None:
         self._pdbs = informers.informer("policy/v1/poddisruptionbudgets").store.objects
@@ -118,8 +117,8 @@ class DefaultPreemption:
         if nominated is not None and rejections[nominated.name].code is not Code.UNRESOLVABLE:
             lower = [other for other in nominated.pods.values() if other.priority < pod.priority]
             if any(other.is_terminating for other in lower):
-                text = "preemption: not eligible due to a terminating pod on the nominated node."
-                return Nomination(nominated.name, reason=text)
+                message = "preemption: not eligible due to a terminating pod on the nominated node."
+                return Nomination(nominated.name, reason=message)
         unresolvable_count = sum(
             count for status, count in rejections.counts.items() if status.code is Code.UNRESOLVABLE
         )
@@ -133,13 +132,13 @@ class DefaultPreemption:
         return Nomination(reason=f"preemption: {fit_message(len(rejections), counts)}")
 
     def _candidates(self, pod: PodInfo, rejections: NodeToStatus, counts: Counter[Status]) -> list[Candidate]:
-        """Finds candidates on a tenth of the nodes, at least on a hundred, as in kube-scheduler. Adds other nodes to `counts`."""
+        """Finds candidates on 10 % of the nodes, but at least 100, as upstream. Counts rejected nodes in `counts`."""
         pdbs = list(self._pdbs())
         versions = [pdb["metadata"].get("resourceVersion") for pdb in pdbs]
         preemptors = (rejections.alike, pod.priority, *versions)
         if rejections.alike is None or preemptors != self._class:
-            self._class, self._known = preemptors, {}
-        enough = max(MIN_CANDIDATES, len(rejections) * MIN_CANDIDATES_PERCENT // 100)
+            self._class, self._results = preemptors, {}
+        limit = max(MIN_CANDIDATES, len(rejections) * MIN_CANDIDATES_PERCENT // 100)
         candidates: list[Candidate] = []
         for name, node in rejections.nodes.items():
             if rejections[name].code is not Code.UNRESOLVABLE:
@@ -148,18 +147,18 @@ class DefaultPreemption:
                     counts[found] += 1
                 else:
                     candidates.append(found)
-                    if len(candidates) == enough:
+                    if len(candidates) == limit:
                         break
         return candidates
 
     def _select(
         self, pod: PodInfo, node: NodeInfo, rejections: NodeToStatus, pdbs: list[dict[str, Any]]
     ) -> Candidate | Status:
-        """The victims on the node. The result for the last equal pod is used again if the node has not changed."""
+        """Selects the victims on a node. The result is cached for equivalent pods until the node changes."""
         expected = [key for key in rejections.expected.get(node.name, ()) if key != pod.key]
-        known = self._known.get(node.name)
-        if known is not None and known[0] is node and known[1] == expected:
-            return known[2]
+        cached = self._results.get(node.name)
+        if cached is not None and cached[0] is node and cached[1] == expected:
+            return cached[2]
         found = select_victims(pod, node, rejections.check, pdbs)
-        self._known[node.name] = node, expected, found
+        self._results[node.name] = node, expected, found
         return found

@@ -1,15 +1,14 @@
 """DynamicResources: the DRA plugin. It allocates devices to ResourceClaims and to DRA-backed extended resources.
 
-    pre_enqueue  the claims of the pod exist
-    pre_filter   none of them is being allocated for another pod
-    filter       the node reaches the devices of allocated claims, and has free devices for the others (devices/)
-    post_filter  if an allocated claim that no other pod uses keeps the pod from all nodes, its devices are released
-    reserve      the devices are in use from now on (device_claims.py)
+    pre_enqueue  checks that the pod's claims exist
+    pre_filter   checks that none of them is being allocated for another pod
+    filter       checks that the node reaches allocated devices, and has free devices for the rest (devices/)
+    post_filter  deallocates a claim that no other pod uses, if it keeps the pod off all nodes
+    reserve      marks the devices as in use (device_claims.py)
     pre_bind     writes the allocations and reserves the claims for the pod (claim_writer.py); then waits until the drivers have
                  prepared devices with binding conditions
 
-Preemption does not help a pod that lacks devices. Source: Kubernetes, Dynamic Resource Allocation; the order and wording of the
-reasons are kube-scheduler's.
+Preemption does not help a pod that lacks devices. The order and wording of the reasons are kube-scheduler's.
 
 Upstream: pkg/scheduler/framework/plugins/dynamicresources.
 """
@@ -43,16 +42,16 @@ log = logging.getLogger(__name__)
 NOT_AVAILABLE = unresolvable("resourceclaim not available on the node")
 LEFT_OVER = unresolvable("cannot schedule extended resource claim")
 RULES_OF_CONSTRAINTS = 100
-"""Each constraint between the devices of a claim counts as this many rules."""
-SPARE_S = 60.0
-"""How long `pre_bind` may take in addition to the binding timeout."""
+"""The cost of each constraint between the devices of a claim, as a number of rules."""
+TIMEOUT_MARGIN_S = 60.0
+"""The seconds that `pre_bind` may take in addition to the binding timeout."""
 
 
-def _seconds(name: str, text: str, least_s: float) -> float:
-    """Reads a duration such as "10s". Raises ValueError."""
-    seconds = parse_duration(str(text))
-    if seconds is None or seconds < least_s:
-        raise ValueError(f"{name}: {text} is not a duration of at least {least_s:g} s")
+def _parse_seconds(name: str, value: str, min_s: float) -> float:
+    """Parses a duration such as "10s". Raises ValueError."""
+    seconds = parse_duration(str(value))
+    if seconds is None or seconds < min_s:
+        raise ValueError(f"{name}: {value} is not a duration of at least {min_s:g} s")
     return seconds
 
 
@@ -77,9 +76,9 @@ class DynamicResources:
         filter_timeout: str = "10s",
         binding_timeout: str = "600s",
     ) -> None:
-        _seconds("filterTimeout", filter_timeout, 0.0)
-        self._binding_timeout_s = _seconds("bindingTimeout", binding_timeout, 1.0)
-        self.binding_limit_s = self._binding_timeout_s + SPARE_S
+        _parse_seconds("filterTimeout", filter_timeout, 0.0)
+        self._binding_timeout_s = _parse_seconds("bindingTimeout", binding_timeout, 1.0)
+        self.binding_limit_s = self._binding_timeout_s + TIMEOUT_MARGIN_S
         self._clock: TimerClock = clock or LoopClock()
         self._devices = devices or DeviceClaims()
         self._is_used = False
@@ -88,8 +87,8 @@ class DynamicResources:
         if client is not None:
             self._writer = ClaimWriter(client, self._clock)
             self._recorder = scheduler_recorder(client, self._clock)
-        self._changed: dict[str, asyncio.Event] = {}  # by the key of a claim
-        self._writes: dict[asyncio.Task[None], str] = {}  # the uid of the claim that each task writes
+        self._changed: dict[str, asyncio.Event] = {}  # by claim key
+        self._writes: dict[asyncio.Task[None], str] = {}  # the UID of the claim that each task writes
         self._last: DeviceSearch | None = None
 
     def use(self, informers: InformerFactory) -> None:
@@ -102,7 +101,7 @@ class DynamicResources:
             event.set()
 
     def may_help(self, event: str, *objects: Object) -> bool:
-        """Among ResourceClaim changes, only those that free devices help other pods."""
+        """Returns whether an event may help a pod. A ResourceClaim change does only if it frees devices."""
         if not event.startswith(CLAIMS):
             return True
         return allocation_of(objects[0]) is not None and (len(objects) == 1 or allocation_of(objects[1]) is None)
@@ -114,7 +113,7 @@ class DynamicResources:
         return found if isinstance(found, Status) else SUCCESS
 
     def _claims_of(self, pod: PodInfo) -> list[Object] | Status:
-        """The claims of the pod, or why it has to wait for one."""
+        """Returns the pod's claims, or the rejection if it has to wait for one."""
         if "resourceClaims" not in pod.spec or not self._is_used:
             return []
         found = {}
@@ -128,8 +127,8 @@ class DynamicResources:
             if claim["metadata"].get("deletionTimestamp"):
                 return unresolvable(f'resourceclaim "{reference.claim_name}" is being deleted', f"{CLAIMS}/Add {key}")
             if reference.template_name and not is_owned_by_pod(claim, pod.pod):
-                text = f"ResourceClaim {key} was not created for Pod {pod.name} (Pod is not owner)"
-                return unresolvable(text, f"{CLAIMS}/Add {key}", f"{CLAIMS}/Update {key}")
+                message = f"ResourceClaim {key} was not created for Pod {pod.name} (Pod is not owner)"
+                return unresolvable(message, f"{CLAIMS}/Add {key}", f"{CLAIMS}/Update {key}")
             found[key] = claim  # several entries may name the same claim
         return list(found.values())
 
@@ -145,10 +144,10 @@ class DynamicResources:
             self._last = DeviceSearch(pod, [] if isinstance(found, Status) else found, self._devices)
         return self._last
 
-    # ---- which nodes fit ----
+    # ---- filtering and scoring ----
 
     def rules(self, pod: PodInfo) -> int:
-        """Several constraints can make the search for devices long."""
+        """Estimates the cost of `filter`. Several constraints can make the device search long."""
         claims = self._claims_of(pod) if "resourceClaims" in pod.spec else None
         if not claims or isinstance(claims, Status):
             return 0
@@ -168,8 +167,8 @@ class DynamicResources:
             return claims
         for claim in claims:
             if self._devices.is_in_flight(claim):
-                text = f"resource claim {key_of(claim)} is in the process of being allocated"
-                return unresolvable(text, f"{CLAIMS}/Update {key_of(claim)}", "Pod/Delete")
+                message = f"resource claim {key_of(claim)} is in the process of being allocated"
+                return unresolvable(message, f"{CLAIMS}/Update {key_of(claim)}", "Pod/Delete")
         self._last = DeviceSearch(pod, claims, self._devices)
         try:
             self._last.check_claims()
@@ -185,15 +184,15 @@ class DynamicResources:
         return self._devices.revision, *map(self._is_usable, search.claims), *search.sign()
 
     def _is_usable(self, claim: Object) -> bool:
-        """False if preparing the devices of an allocated claim has failed or takes too long."""
+        """Returns False if preparing the devices of an allocated claim has failed or timed out."""
         allocation = allocation_of(claim)
         problem = binding_problem(claim) if allocation is not None else ""
-        return problem == "" or (problem is None and self._left_s(claim) > 0)
+        return problem == "" or (problem is None and self._remaining_s(claim) > 0)
 
-    def _left_s(self, claim: Object) -> float:
-        """Seconds until the drivers must have prepared the devices of the claim."""
-        began = (allocation_of(claim) or {}).get("allocationTimestamp")
-        age_s = self._clock.now_s() - parse_time(began) if began else 0.0
+    def _remaining_s(self, claim: Object) -> float:
+        """Returns the seconds until the claim's binding timeout."""
+        allocated_at = (allocation_of(claim) or {}).get("allocationTimestamp")
+        age_s = self._clock.now_s() - parse_time(allocated_at) if allocated_at else 0.0
         return self._binding_timeout_s - age_s
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
@@ -215,7 +214,7 @@ class DynamicResources:
         return SUCCESS
 
     def _is_available(self, claim: Object, node: NodeInfo) -> bool:
-        """Whether the node reaches the devices of an allocated claim."""
+        """Returns whether the node reaches the devices of an allocated claim."""
         selector = (allocation_of(claim) or {}).get("nodeSelector")
         return selector_matches(selector, node.name, node.labels) and self._is_usable(claim)
 
@@ -228,9 +227,8 @@ class DynamicResources:
         normalize_to_max(scores)
 
     def post_filter(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> Nomination:
-        if (
-            self.name not in state
-        ):  # another plugin rejected the pod in `pre_filter`; kube-scheduler then adds this message
+        if self.name not in state:
+            # Another plugin rejected the pod in `pre_filter`. kube-scheduler then adds this message.
             return Nomination(reason="not found", is_last=True)
         search: DeviceSearch | None = state[self.name]
         if search is None:
@@ -307,23 +305,23 @@ class DynamicResources:
             await writer.note_extended(search.extended, search.mappings, pod)
 
     async def _wait_for_drivers(self, search: DeviceSearch, pod: PodInfo, node_name: str) -> Status:
-        """Returns when the drivers report that all devices with binding conditions are ready, or that one has failed."""
+        """Waits until the drivers report that all devices with binding conditions are ready, or that one has failed."""
         claims = [*search.latest(), *([search.extended] if search.extended is not None else ())]
         keys = [key_of(claim) for claim in claims if binding_problem(claim) != ""]
         if keys and self._recorder is not None:
-            text = f"waiting for binding conditions for device on node {node_name}"
-            self._recorder.event(pod.pod, "Normal", "BindingConditionsPending", text, action="Scheduling")
+            message = f"waiting for binding conditions for device on node {node_name}"
+            self._recorder.event(pod.pod, "Normal", "BindingConditionsPending", message, action="Scheduling")
         for key in keys:
             while True:
                 claim = self._devices.find(key)
                 problem = f'could not find ResourceClaim "{key}"' if claim is None else binding_problem(claim)
-                if problem is None and claim is not None and self._left_s(claim) <= 0:
+                if problem is None and claim is not None and self._remaining_s(claim) <= 0:
                     problem = f"claim {claim['metadata']['name']} binding timeout"
                 if problem:
                     return error(problem)
                 if problem == "" or claim is None:
                     break
-                await self._next_change(key, self._left_s(claim))
+                await self._next_change(key, self._remaining_s(claim))
         return SUCCESS
 
     async def _next_change(self, key: str, timeout_s: float) -> None:
@@ -333,7 +331,7 @@ class DynamicResources:
             await event.wait()
         finally:
             timer.cancel()
-            event.set()  # other pods that wait for the same claim look again, with a new event
+            event.set()  # other pods that wait for the same claim check again, with a new event
             if self._changed.get(key) is event:
                 del self._changed[key]
 

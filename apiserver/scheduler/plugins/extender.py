@@ -1,15 +1,15 @@
 """Scheduler extenders: HTTP webhooks that filter, score, preempt and bind, as with kube-scheduler.
 
-    filter      ──▶ which of the nodes that fit so far are allowed      ┐ called before each decision, which uses the results
+    filter      ──▶ the allowed nodes among the feasible ones           ┐ called before each decision, which uses the results
     prioritize  ──▶ a score from 0 to 10 for each of them               ┘
-    preempt     ──▶ on which nodes, and which pods there, may be deleted
+    preempt     ──▶ the allowed preemption candidates and their victims
     bind        ──▶ binds the pod in place of the scheduler
 
 An extender with managedResources is called only for pods that request one of them. If an `ignorable` extender does not respond,
 the decision is made without it; otherwise the pod is retried later.
 
-Source: Kubernetes, KubeSchedulerConfiguration (Extender); the messages are those of k8s.io/kube-scheduler/extender/v1. The case
-of field names is ignored, as by Go's encoding/json.
+The wire format is that of k8s.io/kube-scheduler/extender/v1. The case of
+field names is ignored, as by Go's encoding/json.
 
 Upstream: pkg/scheduler/extender.go.
 """
@@ -36,14 +36,14 @@ log = logging.getLogger(__name__)
 
 Object = dict[str, Any]
 POINTS_PER_SCORE = 10
-"""An extender's best score is 10, a plugin's 100."""
+"""The factor from an extender's scores (at most 10) to a plugin's (at most 100)."""
 
 
 class ExtenderResult(NamedTuple):
-    """The extender's rejections and scores for a pod, by node. `asked` has the nodes in the request."""
+    """The extender's rejections and scores for a pod, by node. `sent_nodes` has the nodes in the request."""
 
     pod: PodKey
-    asked: frozenset[str]
+    sent_nodes: frozenset[str]
     rejections: dict[str, Status]
     scores: dict[str, int]
 
@@ -64,8 +64,9 @@ def _lowered(response: Any) -> Object:
 
 
 class Extender:
-    """The plugin that calls one extender. Raises ValueError for an invalid URL or CA bundle, OSError for unreadable
-    files.
+    """The plugin that calls one extender.
+
+    Raises ValueError for an invalid URL or CA bundle, and OSError for unreadable files.
     """
 
     def __init__(self, config: ExtenderConfig) -> None:
@@ -103,13 +104,13 @@ class Extender:
                 log.warning("pod %s: %s is ignored: %s", pod.name, self.name, failure)
                 return SUCCESS
             return error(str(failure))
-        left = [node for node in nodes if node.name not in rejections]
-        scores = await self._prioritize(pod, left) if self._config.prioritize_verb and left else {}
+        feasible = [node for node in nodes if node.name not in rejections]
+        scores = await self._prioritize(pod, feasible) if self._config.prioritize_verb and feasible else {}
         self._result = ExtenderResult(pod.key, frozenset(node.name for node in nodes), rejections, scores)
         return SUCCESS
 
     def _arguments(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> Object:
-        """The ExtenderArgs of a request."""
+        """Builds the ExtenderArgs of a request."""
         if self._config.sends_names:
             return {"Pod": pod.pod, "Nodes": None, "NodeNames": [node.name for node in nodes]}
         return {"Pod": pod.pod, "Nodes": {"metadata": {}, "items": [node.node for node in nodes]}, "NodeNames": None}
@@ -123,12 +124,12 @@ class Extender:
         else:
             allowed = [node["metadata"]["name"] for node in (response.get("nodes") or {}).get("items") or ()]
         rejections = {node.name: unschedulable("") for node in nodes if node.name not in allowed}
-        rejections |= {name: unschedulable(why) for name, why in (response.get("failednodes") or {}).items()}
-        hopeless = response.get("failedandunresolvablenodes") or {}
-        return rejections | {name: unresolvable(why) for name, why in hopeless.items()}
+        rejections |= {name: unschedulable(reason) for name, reason in (response.get("failednodes") or {}).items()}
+        unresolvable_nodes = response.get("failedandunresolvablenodes") or {}
+        return rejections | {name: unresolvable(reason) for name, reason in unresolvable_nodes.items()}
 
     async def _prioritize(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> dict[str, int]:
-        """The scores by node; {} if the extender does not respond."""
+        """Returns the scores by node, or {} if the extender does not respond."""
         try:
             response = await self._post(self._config.prioritize_verb, self._arguments(pod, nodes))
             return {each["host"]: int(each["score"]) for each in map(_lowered, response)}
@@ -157,13 +158,13 @@ class Extender:
     def reserve(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
         """Rejects a node that was not in the request to the extender, because it did not fit then."""
         result = self._result
-        is_known = result is None or result.pod != pod.key or node_name in result.asked
+        is_known = result is None or result.pod != pod.key or node_name in result.sent_nodes
         return SUCCESS if is_known else unschedulable("the nodes have changed meanwhile")
 
-    # ---- afterwards ----
+    # ---- preemption and binding ----
 
     async def preempt(self, pod: PodInfo, candidates: Sequence[Candidate]) -> Sequence[Candidate]:
-        """The candidates that the extender allows, possibly with fewer victims."""
+        """Returns the candidates that the extender allows, possibly with fewer victims."""
         if not self._config.preempt_verb or not self._is_interested(pod):
             return candidates
         by_name = {

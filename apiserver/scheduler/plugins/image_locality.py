@@ -2,7 +2,7 @@
 
 The size of an image is multiplied by the share of nodes that have it, so that a single node with the image does not get all pods.
 
-Source: kube-scheduler's plugin of this name, with its limits.
+The size thresholds are kube-scheduler's.
 
 Upstream: pkg/scheduler/framework/plugins/imagelocality.
 """
@@ -21,21 +21,21 @@ MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
 
 
 def _images(pod: PodInfo) -> tuple[str, ...]:
-    """The image of each container with a tag, as nodes report images."""
+    """Returns the image of each container with a tag, as nodes report images."""
     containers = [*(pod.spec.get("initContainers") or ()), *(pod.spec.get("containers") or ())]
     names = [each.get("image") or "" for each in containers]
     return tuple(name if name.rfind(":") > name.rfind("/") else f"{name}:latest" for name in names)
 
 
 class ImageTracker:
-    """The group of a node is the size of each image there; 0 if the node does not have it."""
+    """Tracks the pod's images on nodes. A node's group is the size of each image there, or 0 if it is absent."""
 
     filters = False
 
     def __init__(self, images: tuple[str, ...]) -> None:
         self._images = images
         self._sizes: dict[str, tuple[int, ...]] = {}
-        self._nodes: Counter[int] = Counter()  # index of an image → number of nodes that have it
+        self._nodes: Counter[int] = Counter()  # the number of nodes that have each image, by image index
 
     def copy_for(self, pod: PodInfo) -> ImageTracker:
         clone = ImageTracker(self._images)
@@ -57,10 +57,10 @@ class ImageTracker:
         self._nodes.subtract(index for index, size in enumerate(self._sizes.pop(name, ())) if size)
 
     def add_pod(self, pod: PodInfo, node_name: str) -> None:
-        """Pods do not matter."""
+        """Does nothing, because pods do not affect the score."""
 
     def remove_pod(self, pod: PodInfo, node_name: str) -> None:
-        """Pods do not matter."""
+        """Does nothing, because pods do not affect the score."""
 
     def group(self, node_name: str) -> tuple[int, ...]:
         return self._sizes[node_name]
@@ -71,11 +71,13 @@ class ImageTracker:
     def score(self, groups: Mapping[tuple[int, ...], int]) -> dict[Any, int]:
         if not any(groups):
             return {}
-        most = MAX_BYTES_PER_CONTAINER * len(self._images)
+        max_bytes = MAX_BYTES_PER_CONTAINER * len(self._images)
         scores = {}
         for sizes in groups:
             total = sum(int(size * (self._nodes[index] / len(self._sizes))) for index, size in enumerate(sizes))
-            scores[sizes] = MAX_NODE_SCORE * (min(max(total, MIN_BYTES), most) - MIN_BYTES) // (most - MIN_BYTES)
+            scores[sizes] = (
+                MAX_NODE_SCORE * (min(max(total, MIN_BYTES), max_bytes) - MIN_BYTES) // (max_bytes - MIN_BYTES)
+            )
         return scores
 
 

@@ -7,7 +7,7 @@ pods exclude the pods that they match. Scores: the weights of preferred terms, b
 For each equivalence class, matching pods and weights are summed up by domain. For the key kubernetes.io/hostname, every node is
 a domain.
 
-Source: Kubernetes, Inter-pod affinity and anti-affinity; the order and wording of the reasons are kube-scheduler's.
+The order and wording of the reasons are kube-scheduler's.
 
 Upstream: pkg/scheduler/framework/plugins/interpodaffinity.
 """
@@ -29,15 +29,18 @@ ANTI_AFFINITY_UNMET = unschedulable("node(s) didn't match pod anti-affinity rule
 EXCLUDED_BY_PODS = unschedulable("node(s) didn't satisfy existing pods anti-affinity rules")
 
 AFFINITY, ANTI_AFFINITY, EXCLUDED, PREFERRED = range(4)
-"""The kinds of sums: pods that match the required affinity terms; pods that match a required anti-affinity term; existing pods
-whose required anti-affinity terms match the pod; weights of preferred terms."""
+"""The indexes of the per-domain sums.
+
+They count pods that match the required affinity terms, pods that match a required anti-affinity term, existing pods
+whose required anti-affinity terms match the pod, and the weights of preferred terms.
+"""
 Sums = dict[tuple[str, str], int]
 
 
 class AffinityTracker:
     """Tracks affinity matches and weights per topology domain.
 
-    The group of a node consists of its domain for each topology key; for kubernetes.io/hostname, of its sums.
+    A node's group consists of its domain for each topology key, or of its sums for kubernetes.io/hostname.
     """
 
     filters = True
@@ -51,7 +54,7 @@ class AffinityTracker:
         self._required_weight = required_weight
         self._own_only = own_only
         self._required = [term for term in pod.terms if not term.is_anti and not term.weight]
-        self._others = [term for term in pod.terms if term.is_anti or term.weight]
+        self._other_terms = [term for term in pod.terms if term.is_anti or term.weight]
         self._sums: tuple[Sums, ...] = ({}, {}, {}, {})
         self._nodes: dict[str, tuple[Mapping[str, str], dict[Any, PodInfo]]] = {}
         self._matches_itself = bool(self._required) and all(self._matches(term, pod) for term in self._required)
@@ -65,7 +68,7 @@ class AffinityTracker:
     def _matches(self, term: AffinityTerm, pod: PodInfo) -> bool:
         return term.matches(pod.key.namespace, pod.labels, self._namespaces)
 
-    # ---- changes of nodes ----
+    # ---- node changes ----
 
     def add_node(self, node: NodeInfo) -> None:
         pods = node.pods if self._pod.terms else node.pods_with_terms
@@ -92,10 +95,10 @@ class AffinityTracker:
             self._sum_up(pod, labels, -1)
 
     def _sum_up(self, pod: PodInfo, labels: Mapping[str, str], sign: int) -> None:
-        for kind, key, amount in self._effects(pod, labels):
+        for index, key, amount in self._effects(pod, labels):
             domain = labels.get(key)
             if domain is not None:
-                sums = self._sums[kind]
+                sums = self._sums[index]
                 value = sums.get((key, domain), 0) + sign * amount
                 if value:
                     sums[key, domain] = value
@@ -103,11 +106,11 @@ class AffinityTracker:
                     del sums[key, domain]
 
     def _effects(self, other: PodInfo, labels: Mapping[str, str]) -> Iterator[tuple[int, str, int]]:
-        """How another pod changes the sums of its domain: (kind of sum, topology key, amount). `labels` are its node's."""
+        """Yields another pod's contributions as (sum index, topology key, amount). `labels` are those of its node."""
         if self._required and all(self._matches(term, other) for term in self._required):
             for term in self._required:
                 yield AFFINITY, term.topology_key, 1
-        for term in self._others:
+        for term in self._other_terms:
             if term.topology_key in labels and self._matches(term, other):
                 yield PREFERRED if term.weight else ANTI_AFFINITY, term.topology_key, term.weight or 1
         for term in other.terms:
@@ -129,8 +132,8 @@ class AffinityTracker:
     def _host(self, host: str) -> tuple[int, ...]:
         return tuple(sums.get((HOSTNAME, host), 0) for sums in self._sums)
 
-    def _sum(self, kind: int, key: str, domain: Any) -> int:
-        found: int = domain[kind] if key == HOSTNAME else self._sums[kind].get((key, domain), 0)
+    def _sum(self, index: int, key: str, domain: Any) -> int:
+        found: int = domain[index] if key == HOSTNAME else self._sums[index].get((key, domain), 0)
         return found
 
     def filter(self, group: tuple[Any, ...]) -> Status:
@@ -141,8 +144,8 @@ class AffinityTracker:
             is_near = all(self._sum(AFFINITY, term.topology_key, domains[term.topology_key]) for term in self._required)
             if not is_near and (self._sums[AFFINITY] or not self._matches_itself):
                 return AFFINITY_UNMET
-        for kind, rejection in ((ANTI_AFFINITY, ANTI_AFFINITY_UNMET), (EXCLUDED, EXCLUDED_BY_PODS)):
-            if self._sums[kind] and any(self._sum(kind, key, domain) for key, domain in group):
+        for index, rejection in ((ANTI_AFFINITY, ANTI_AFFINITY_UNMET), (EXCLUDED, EXCLUDED_BY_PODS)):
+            if self._sums[index] and any(self._sum(index, key, domain) for key, domain in group):
                 return rejection
         return SUCCESS
 

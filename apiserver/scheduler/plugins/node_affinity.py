@@ -1,6 +1,6 @@
 """NodeAffinity: spec.nodeSelector and required node affinity filter nodes, preferred node affinity scores them.
 
-added_affinity: a nodeAffinity for all pods of the profile, in addition to their own.
+The argument `added_affinity` is a nodeAffinity for all pods of the profile, in addition to their own.
 apiserver/objects/placement/nodes.py matches nodes and terms.
 
 Upstream: pkg/scheduler/framework/plugins/nodeaffinity.
@@ -18,7 +18,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 
 MANY_TERMS = 20
-"""Results are cached for pods with more required terms, because preemption filters a node once per pod on it."""
+"""The number of required terms above which results are cached, because preemption filters a node once per pod on it."""
 
 
 def _node_affinity(pod: PodInfo) -> dict[str, Any]:
@@ -48,10 +48,10 @@ class NodeAffinity:
         required = _node_affinity(pod).get(REQUIRED) or {}
         if len(required.get("nodeSelectorTerms") or ()) <= MANY_TERMS:
             return node_matches(pod.spec, node.name, node.labels)
-        known: dict[str, tuple[dict[str, str], bool]] = state.setdefault(self.name, {})
-        if node.name not in known or known[node.name][0] is not node.labels:
-            known[node.name] = node.labels, node_matches(pod.spec, node.name, node.labels)
-        return known[node.name][1]
+        cache: dict[str, tuple[dict[str, str], bool]] = state.setdefault(self.name, {})
+        if node.name not in cache or cache[node.name][0] is not node.labels:
+            cache[node.name] = node.labels, node_matches(pod.spec, node.name, node.labels)
+        return cache[node.name][1]
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         preferred = [*(_node_affinity(pod).get(PREFERRED) or ()), *(self._added.get(PREFERRED) or ())]

@@ -1,10 +1,10 @@
-"""NodeResourcesFit: filters out nodes with insufficient resources, and scores the others by a strategy.
+"""NodeResourcesFit: filters out nodes with insufficient resources, and scores the rest by a strategy.
 
     LeastAllocated            prefers emptier nodes (the default)
     MostAllocated             prefers fuller nodes, so that others stay empty
     RequestedToCapacityRatio  by a curve: [{utilization: 0, score: 0}, {utilization: 100, score: 10}] prefers full nodes
 
-Source: kube-scheduler's NodeResourcesFitArgs.
+The arguments are those of kube-scheduler's NodeResourcesFitArgs.
 
 Upstream: pkg/scheduler/framework/plugins/noderesources.
 """
@@ -24,19 +24,19 @@ SCORED_RESOURCES = ("cpu", "memory")
 MAX_CURVE_SCORE = 10
 
 
-def _least(asked: int, capacity: int) -> int:
-    return max(capacity - asked, 0) * MAX_NODE_SCORE // capacity
+def _least_allocated(requested: int, capacity: int) -> int:
+    return max(capacity - requested, 0) * MAX_NODE_SCORE // capacity
 
 
-def _most(asked: int, capacity: int) -> int:
-    return min(asked, capacity) * MAX_NODE_SCORE // capacity
+def _most_allocated(requested: int, capacity: int) -> int:
+    return min(requested, capacity) * MAX_NODE_SCORE // capacity
 
 
 def _by_curve(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
     points = [(int(p["utilization"]), int(p.get("score") or 0) * (MAX_NODE_SCORE // MAX_CURVE_SCORE)) for p in shape]
 
-    def score(asked: int, capacity: int) -> int:
-        used = min(asked * 100 // capacity, 100)
+    def score(requested: int, capacity: int) -> int:
+        used = min(requested * 100 // capacity, 100)
         if used <= points[0][0]:
             return points[0][1]
         for (low, low_score), (high, high_score) in pairwise(points):
@@ -48,7 +48,7 @@ def _by_curve(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
 
 
 class NodeResourcesFit:
-    """Raises ValueError for an unknown strategy."""
+    """The NodeResourcesFit plugin. Raises ValueError for an unknown scoring strategy."""
 
     name = "NodeResourcesFit"
     events = ("Node/Add", "Node/Update", "Pod/Update", "Pod/Delete")
@@ -60,38 +60,40 @@ class NodeResourcesFit:
         devices: DeviceClaims | None = None,
     ) -> None:
         strategy = scoring_strategy or {}
-        kind = strategy.get("type") or "LeastAllocated"
+        strategy_type = strategy.get("type") or "LeastAllocated"
         resources = strategy.get("resources") or [{"name": name} for name in SCORED_RESOURCES]
         self._weights = {each["name"]: int(each.get("weight") or 1) for each in resources}
         self._ignored = ignored_resources or []
         self._devices = devices or DeviceClaims()
-        if kind == "RequestedToCapacityRatio":
+        if strategy_type == "RequestedToCapacityRatio":
             self._rate = _by_curve((strategy.get("requestedToCapacityRatio") or {}).get("shape") or [])
-        elif kind in ("LeastAllocated", "MostAllocated"):
-            self._rate = _least if kind == "LeastAllocated" else _most
+        elif strategy_type in ("LeastAllocated", "MostAllocated"):
+            self._rate = _least_allocated if strategy_type == "LeastAllocated" else _most_allocated
         else:
-            raise ValueError(f"scoringStrategy.type {kind}: LeastAllocated, MostAllocated or RequestedToCapacityRatio")
+            raise ValueError(
+                f"scoringStrategy.type {strategy_type}: LeastAllocated, MostAllocated or RequestedToCapacityRatio"
+            )
 
     def sign(self, pod: PodInfo) -> Hashable:
         provided = pod.requests.keys() & self._devices.resources.keys()
         return (*pod.requests.items(), *pod.scored.items(), *provided)
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
-        short = ["Too many pods"] if len(node.pods) >= node.allocatable.get("pods", 0) else []
-        is_too_small = False  # also without other pods
+        reasons = ["Too many pods"] if len(node.pods) >= node.allocatable.get("pods", 0) else []
+        is_too_small = False  # whether the pod would not even fit on the empty node
         for name, amount in pod.requests.items():
             capacity = node.allocatable.get(name, 0)
             if not amount or amount <= capacity - node.requested.get(name, 0):
                 continue
             if name not in self._ignored and not self._is_provided(name, node):
-                short.append(f"Insufficient {name}")
+                reasons.append(f"Insufficient {name}")
                 is_too_small |= amount > capacity
-        if not short:
+        if not reasons:
             return SUCCESS
-        return (unresolvable if is_too_small else unschedulable)("\n".join(short))
+        return (unresolvable if is_too_small else unschedulable)("\n".join(reasons))
 
     def _is_provided(self, name: str, node: NodeInfo) -> bool:
-        """Whether DynamicResources gets devices for the resource, because the node has none from a device plugin."""
+        """Returns whether DynamicResources provides the resource, because no device plugin on the node does."""
         return name in self._devices.resources and not node.allocatable.get(name)
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
@@ -99,7 +101,7 @@ class NodeResourcesFit:
         for resource, weight in self._weights.items():
             capacity = node.allocatable.get(resource, 0)
             if capacity and (resource in SCORED_RESOURCES or pod.requests.get(resource)):
-                asked = node.scored.get(resource, 0) + pod.scored.get(resource, 0)
-                total += self._rate(asked, capacity) * weight
+                requested = node.scored.get(resource, 0) + pod.scored.get(resource, 0)
+                total += self._rate(requested, capacity) * weight
                 weights += weight
         return total // weights if weights else 0

@@ -48,8 +48,8 @@ class NodeVolumeLimits:
         return SUCCESS if state[self.name] else SKIP
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
-        known = self._nodes.find(node.name)
-        drivers = (known["spec"].get("drivers") or ()) if known is not None else ()
+        csi_node = self._nodes.find(node.name)
+        drivers = (csi_node["spec"].get("drivers") or ()) if csi_node is not None else ()
         limits = {driver["name"]: (driver.get("allocatable") or {}).get("count") for driver in drivers}
         wanted = state[self.name]
         if all(limits.get(driver) is None for driver, _ in wanted):

@@ -6,7 +6,7 @@ together with the pods of the same ReplicaSet, StatefulSet or ReplicationControl
 
 For each equivalence class, the matching pods are counted by domain. For the key kubernetes.io/hostname, every node is a domain.
 
-Source: Kubernetes, Pod Topology Spread Constraints; KEP-895, KEP-3022 (minDomains), KEP-3094 (inclusion policies).
+The rules are specified in KEP-895, KEP-3022 (minDomains), KEP-3094 (inclusion policies).
 
 Upstream: pkg/scheduler/framework/plugins/podtopologyspread.
 """
@@ -106,7 +106,7 @@ class Domains:
             self._levels[after] += 1
 
     def lowest(self, min_domains: int) -> int:
-        """The number of pods in the emptiest domain; 0 if there are fewer than `min_domains`."""
+        """Returns the number of pods in the emptiest domain, or 0 if there are fewer than `min_domains` domains."""
         return 0 if len(self.pods) < min_domains else min(self._levels, default=0)
 
 
@@ -121,7 +121,10 @@ class NodeDomain(NamedTuple):
 
 
 class SpreadTracker:
-    """The group of a node contains its domain for each constraint, or its number of matching pods for the key HOSTNAME."""
+    """Counts matching pods per domain.
+
+    A node's group has its domain for each constraint, or its number of matching pods for the key HOSTNAME.
+    """
 
     def __init__(self, pod: PodInfo, constraints: Iterable[SpreadConstraint], *, needs_all_labels: bool) -> None:
         self._pod = pod
@@ -129,7 +132,7 @@ class SpreadTracker:
         self.filters = any(constraint.is_hard for constraint in self._constraints)
         self._domains = [Domains() for _ in self._constraints]
         self._needs_all_labels = needs_all_labels
-        self._places: dict[str, list[NodeDomain]] = {}
+        self._node_domains: dict[str, list[NodeDomain]] = {}
         self._matching: dict[str, list[int]] = {}  # for nodes with matching pods: their number, for each constraint
         self._no_pods = [0] * len(self._constraints)
         self._selects_nodes = not pod.spec.keys().isdisjoint(("nodeSelector", "affinity"))
@@ -138,7 +141,7 @@ class SpreadTracker:
 
     def copy_for(self, pod: PodInfo) -> SpreadTracker:
         clone = SpreadTracker(pod, self._constraints, needs_all_labels=self._needs_all_labels)
-        clone._places, clone._domains = self._places.copy(), [domains.copy() for domains in self._domains]
+        clone._node_domains, clone._domains = self._node_domains.copy(), [domains.copy() for domains in self._domains]
         return clone
 
     def _matches(self, constraint: SpreadConstraint, other: PodInfo) -> bool:
@@ -149,10 +152,10 @@ class SpreadTracker:
         return constraint.selector.matches(other.labels)
 
     def _includes(self, constraint: SpreadConstraint, node: NodeInfo) -> bool:
-        """Whether the node's pods are counted: by nodeAffinityPolicy, nodeTaintsPolicy, and the labels that it needs."""
+        """Returns whether the node's pods are counted, given nodeAffinityPolicy, nodeTaintsPolicy and required labels."""
         if self._needs_all_labels:
-            alike = [each.key for each in self._constraints if each.is_hard is constraint.is_hard]
-            if any(key not in node.labels for key in alike):
+            keys = [each.key for each in self._constraints if each.is_hard is constraint.is_hard]
+            if any(key not in node.labels for key in keys):
                 return False
         if (
             self._selects_nodes
@@ -165,16 +168,16 @@ class SpreadTracker:
         hard = [taint for taint in node.taints if taint.get("effect") in HARD_EFFECTS]
         return all(tolerates(self._pod.tolerations, taint) for taint in hard)
 
-    # ---- changes of nodes ----
+    # ---- node changes ----
 
     def add_node(self, node: NodeInfo) -> None:
-        places = self._places[node.name] = []
+        node_domains = self._node_domains[node.name] = []
         for constraint, domains in zip(self._constraints, self._domains, strict=True):
             domain = node.labels.get(constraint.key)
             has_domains = constraint.is_hard or constraint.key != HOSTNAME
-            place = NodeDomain(domain, domain is not None and has_domains and self._includes(constraint, node))
-            places.append(place)
-            if domain is not None and place.counts:
+            node_domain = NodeDomain(domain, domain is not None and has_domains and self._includes(constraint, node))
+            node_domains.append(node_domain)
+            if domain is not None and node_domain.counts:
                 domains.add_node(domain)
         pods = node.pods.values()
         for pod in [each for each in pods if each.owner == self._pod.owner] if self._is_by_owner else pods:
@@ -182,10 +185,10 @@ class SpreadTracker:
 
     def remove_node(self, name: str) -> None:
         counts = self._matching.pop(name, self._no_pods)
-        for place, domains, count in zip(self._places.pop(name, ()), self._domains, counts, strict=False):
-            if place.domain is not None and place.counts:
-                domains.count(place.domain, -count)
-                domains.remove_node(place.domain)
+        for node_domain, domains, count in zip(self._node_domains.pop(name, ()), self._domains, counts, strict=False):
+            if node_domain.domain is not None and node_domain.counts:
+                domains.count(node_domain.domain, -count)
+                domains.remove_node(node_domain.domain)
 
     def add_pod(self, pod: PodInfo, node_name: str) -> None:
         self._count(pod, node_name, 1)
@@ -196,22 +199,24 @@ class SpreadTracker:
     def _count(self, pod: PodInfo, node_name: str, change: int) -> None:
         if self._is_by_owner and pod.owner != self._pod.owner:
             return
-        for index, place in enumerate(self._places[node_name]):
-            if place.domain is not None and self._matches(self._constraints[index], pod):
+        for index, node_domain in enumerate(self._node_domains[node_name]):
+            if node_domain.domain is not None and self._matches(self._constraints[index], pod):
                 self._matching.setdefault(node_name, self._no_pods.copy())[index] += change
-                if place.counts:
-                    self._domains[index].count(place.domain, change)
+                if node_domain.counts:
+                    self._domains[index].count(node_domain.domain, change)
 
     # ---- results ----
 
     def group(self, node_name: str) -> tuple[str | int | None, ...]:
         counts = self._matching.get(node_name, self._no_pods)
         group: list[str | int | None] = []
-        for constraint, place, count in zip(self._constraints, self._places[node_name], counts, strict=True):
-            if place.domain is None or constraint.key != HOSTNAME:
-                group.append(place.domain)
+        for constraint, node_domain, count in zip(
+            self._constraints, self._node_domains[node_name], counts, strict=True
+        ):
+            if node_domain.domain is None or constraint.key != HOSTNAME:
+                group.append(node_domain.domain)
             else:
-                group.append(count if place.counts or not constraint.is_hard else 0)
+                group.append(count if node_domain.counts or not constraint.is_hard else 0)
         return tuple(group)
 
     def _pods(self, index: int, domain_or_count: str | int) -> int:
@@ -237,12 +242,12 @@ class SpreadTracker:
         factors = {index: self._factor(index, scored, groups) for index in soft}
         raw = dict.fromkeys(scored, 0)
         for group in scored:
-            crowd = 0.0
+            raw_score = 0.0
             for index, factor in factors.items():
                 domain_or_count = group[index]
                 if domain_or_count is not None:
-                    crowd += self._pods(index, domain_or_count) * factor + self._constraints[index].max_skew - 1
-            raw[group] = round(crowd)
+                    raw_score += self._pods(index, domain_or_count) * factor + self._constraints[index].max_skew - 1
+            raw[group] = round(raw_score)
         top, low = max(raw.values(), default=0), min(raw.values(), default=0)
         scores = dict.fromkeys(groups, 0)
         for group, value in raw.items():
@@ -250,14 +255,16 @@ class SpreadTracker:
         return scores
 
     def _factor(self, index: int, scored: list[Any], groups: Mapping[Any, int]) -> float:
-        """The weight of a constraint. It grows with the number of domains, because more domains have fewer pods each."""
+        """Returns a constraint's weight. It grows with the number of domains, since more domains have fewer pods each."""
         if self._constraints[index].key == HOSTNAME:
             return math.log(sum(groups[group] for group in scored) + 2)
         return math.log(len({group[index] for group in scored}) + 2)
 
 
 class PodTopologySpread:
-    """Pods without constraints get `default_constraints` if `defaulting_type` is "List", or the built-in ones for
+    """The PodTopologySpread plugin.
+
+    Pods without constraints get `default_constraints` if `defaulting_type` is "List", or the built-in ones for
     "System".
     """
 
@@ -282,7 +289,7 @@ class PodTopologySpread:
         self._selectors.clear()
 
     def _service_selector(self, pod: PodInfo) -> LabelSelector | None:
-        """The combined selector of all Services that select the pod; None if there are none."""
+        """Returns the combined selector of all Services that select the pod, or None if there are none."""
         if not pod.labels:
             return None
         key = pod.key.namespace, *pod.labels.items()

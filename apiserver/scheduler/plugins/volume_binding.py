@@ -10,7 +10,7 @@
 apiserver/objects/placement/volumes.py matches PVCs and PVs. apiserver/controllers/volume_binder.py binds them, or a
 real kube-controller-manager does.
 
-Source: Kubernetes, Storage Classes (volume binding mode); the order and wording of the reasons are kube-scheduler's.
+The order and wording of the reasons are kube-scheduler's.
 
 Upstream: pkg/scheduler/framework/plugins/volumebinding.
 """
@@ -47,11 +47,11 @@ NO_VOLUME = unresolvable("node(s) didn't find available persistent volumes to bi
 NO_CAPACITY = unresolvable("node(s) did not have enough free storage")
 
 ByHost = Mapping[str, list[Object]]
-"""Free volumes by the only host that reaches them; "": volumes that several hosts may reach."""
+"""The available PVs by the only host that reaches them. The key "" holds those that several hosts may reach."""
 
 
 class VolumeReservation(NamedTuple):
-    """Reserves a PV for a PVC of a pod that is being bound. `volume` is its name, or "" if it must be provisioned."""
+    """A PV's reservation for a PVC of a pod that is being bound. `volume` is "" if the PV must be provisioned."""
 
     pod: PodKey
     node_name: str
@@ -83,12 +83,12 @@ class PodVolumes(NamedTuple):
     """
 
     bound: list[Object | None]
-    open: list[UnboundClaim]
+    unbound: list[UnboundClaim]
     chosen: dict[str, list[tuple[Object, Object | None]]]
 
 
 def _host_of(volume: Object) -> str:
-    """The only host that reaches the volume, such as the host of a local disk; "" if there may be several."""
+    """Returns the only host that reaches the PV, such as the host of a local disk, or "" if there may be several."""
     terms = ((volume["spec"].get("nodeAffinity") or {}).get("required") or {}).get("nodeSelectorTerms") or []
     if len(terms) == 1:
         for rule in terms[0].get("matchExpressions") or ():
@@ -98,7 +98,7 @@ def _host_of(volume: Object) -> str:
 
 
 def _allows(topologies: list[Object], labels: Mapping[str, str]) -> bool:
-    """Whether a class may provision volumes for a node, by its allowedTopologies."""
+    """Returns whether a StorageClass's allowedTopologies permit provisioning for a node."""
     return not topologies or any(
         all(labels.get(rule["key"]) in rule["values"] for rule in term.get("matchLabelExpressions") or ())
         for term in topologies
@@ -106,7 +106,7 @@ def _allows(topologies: list[Object], labels: Mapping[str, str]) -> bool:
 
 
 class VolumeBinding:
-    """`bind_timeout_seconds` limits the wait until the PVCs of a pod are bound."""
+    """The VolumeBinding plugin. `bind_timeout_seconds` limits the wait until a pod's PVCs are bound."""
 
     name = "VolumeBinding"
     events = (
@@ -117,8 +117,8 @@ class VolumeBinding:
         self.binding_limit_s = float(bind_timeout_seconds)
         self._client = client
         self._storage: Storage | None = None
-        self._reserved: dict[str, VolumeReservation] = {}  # by uid of the claim, until that is bound
-        self._changed: dict[str, asyncio.Event] = {}  # by the key of a claim
+        self._reserved: dict[str, VolumeReservation] = {}  # by PVC UID, until the PVC is bound
+        self._changed: dict[str, asyncio.Event] = {}  # by PVC key
 
     def use(self, informers: InformerFactory) -> None:
         self._storage = Storage.follow(informers)
@@ -129,7 +129,7 @@ class VolumeBinding:
         if event := self._changed.pop(f"{metadata['namespace']}/{metadata['name']}", None):
             event.set()
 
-    # ---- which nodes fit ----
+    # ---- filtering ----
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         if not pod.claims or self._storage is None:
@@ -147,10 +147,10 @@ class VolumeBinding:
                 waiting.append(claim)
             else:
                 return UNBOUND
-        state[self.name] = PodVolumes(bound, [self._open(self._storage, claim) for claim in waiting], {})
+        state[self.name] = PodVolumes(bound, [self._unbound_claim(self._storage, claim) for claim in waiting], {})
         return SUCCESS
 
-    def _open(self, storage: Storage, claim: Object) -> UnboundClaim:
+    def _unbound_claim(self, storage: Storage, claim: Object) -> UnboundClaim:
         annotations, uid = claim["metadata"].get("annotations") or {}, claim["metadata"]["uid"]
         storage_class = storage.class_of(claim) or {}
         reserved = self._reserved.get(uid)
@@ -172,7 +172,7 @@ class VolumeBinding:
         if not all(volume_fits_node(volume, node.name, node.labels) for volume in needs.bound if volume is not None):
             return VOLUME_ELSEWHERE
         chosen: list[tuple[Object, Object | None]] = []
-        for unbound in needs.open:
+        for unbound in needs.unbound:
             found = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])
             can_provision = unbound.can_provision and _allows(unbound.zones, node.labels)
             if unbound.selected not in ("", node.name) or (
@@ -200,7 +200,7 @@ class VolumeBinding:
                 del self._reserved[claim["metadata"]["uid"]]
 
     def _is_reserved_by(self, pod: PodInfo, claim: Object) -> bool:
-        """Whether the reservation for the claim is this pod's, and not that of another pod with the same claim."""
+        """Returns whether the PVC's reservation is this pod's, and not that of another pod with the same PVC."""
         found = self._reserved.get(claim["metadata"]["uid"])
         return found is not None and found.pod == pod.key
 
@@ -220,8 +220,9 @@ class VolumeBinding:
         return SUCCESS
 
     async def _write(self, claim: Object, volume: Object | None, node_name: str) -> None:
-        """Writes the decision for the PV controller, if necessary. Raises StatusError, with Conflict if the PV has
-        changed.
+        """Writes the decision for the PV controller, if necessary.
+
+        Raises StatusError, with Conflict if the PV has changed.
         """
         if self._client is None:
             return
@@ -232,9 +233,9 @@ class VolumeBinding:
                 await self._client.patch(CLAIMS, metadata["name"], patch, metadata["namespace"])
         elif (volume["spec"].get("claimRef") or {}).get("uid") != metadata["uid"]:
             reference = {key: metadata[key] for key in ("namespace", "name", "uid", "resourceVersion")}
-            seen = {key: volume["metadata"][key] for key in ("uid", "resourceVersion")}
+            preconditions = {key: volume["metadata"][key] for key in ("uid", "resourceVersion")}
             patch = {
-                "metadata": {**seen, "annotations": {BOUND_BY_CONTROLLER: "yes"}},
+                "metadata": {**preconditions, "annotations": {BOUND_BY_CONTROLLER: "yes"}},
                 "spec": {"claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **reference}},
             }
             await self._client.patch(VOLUMES, volume["metadata"]["name"], patch)
@@ -245,12 +246,12 @@ class VolumeBinding:
         metadata, was_selected = claim["metadata"], False
         key = f"{metadata['namespace']}/{metadata['name']}"
         while True:
-            now = self._storage.claims.find(key)
-            if now is None or now["metadata"]["uid"] != metadata["uid"]:
+            current = self._storage.claims.find(key)
+            if current is None or current["metadata"]["uid"] != metadata["uid"]:
                 return error(f'binding volumes: persistentvolumeclaim "{metadata["name"]}" not found')
-            if is_bound_claim(now):
+            if is_bound_claim(current):
                 return SUCCESS
-            is_selected = SELECTED_NODE in (now["metadata"].get("annotations") or {})
+            is_selected = SELECTED_NODE in (current["metadata"].get("annotations") or {})
             if is_provisioned and was_selected and not is_selected:
                 return error(f'binding volumes: provisioning failed for PVC "{metadata["name"]}"')
             was_selected = was_selected or is_selected
@@ -281,9 +282,9 @@ def _rejection(pod: PodInfo, name: str, claim: Object | None) -> str:
     return ""
 
 
-def _choose(volumes: ByHost, node: NodeInfo, others: Collection[Object | None]) -> Object | None:
-    """The smallest volume that the node reaches and that is not among the others."""
-    near = [*volumes.get(node.labels.get(HOSTNAME) or node.name, ()), *volumes.get("", ())]
+def _choose(volumes: ByHost, node: NodeInfo, excluded: Collection[Object | None]) -> Object | None:
+    """Returns the smallest PV that the node reaches and that is not in `excluded`, or None."""
+    reachable = [*volumes.get(node.labels.get(HOSTNAME) or node.name, ()), *volumes.get("", ())]
     return smallest_volume(
-        volume for volume in near if volume not in others and volume_fits_node(volume, node.name, node.labels)
+        volume for volume in reachable if volume not in excluded and volume_fits_node(volume, node.name, node.labels)
     )

@@ -20,7 +20,7 @@ TOPOLOGY_LABELS = (
     "failure-domain.beta.kubernetes.io/region",
 )  # fmt: skip
 SEPARATOR = "__"
-"""Separates the zones in the label of a volume that is in several zones."""
+"""The separator of the zones in the label of a multi-zone volume."""
 ELSEWHERE = unresolvable("node(s) had no available volume zone")
 
 
@@ -36,15 +36,15 @@ class VolumeZone:
         if not pod.claims or self._storage is None:
             return SKIP
         volumes = [self._storage.volume_of(claim) for claim in self._storage.claims_of(pod)]
-        places = [
+        topologies = [
             (label, value.split(SEPARATOR))
             for volume in volumes
             if volume is not None
             for label, value in (volume["metadata"].get("labels") or {}).items()
             if label in TOPOLOGY_LABELS
         ]
-        state[self.name] = places
-        return SUCCESS if places else SKIP
+        state[self.name] = topologies
+        return SUCCESS if topologies else SKIP
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         """Allows every volume on nodes without labels for a zone or region."""

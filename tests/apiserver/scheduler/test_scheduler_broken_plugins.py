@@ -66,11 +66,11 @@ MESSAGES = {
     "filter-raises": "plugin Faulty: RuntimeError: boom",
     "filter-waits": "plugin Faulty: filter took more than",
     "filter-loops": "plugin Faulty: filter took more than",
-    "filter-returns-nothing": "plugin Faulty: filter returned None, which is no Status",
+    "filter-returns-nothing": "plugin Faulty: filter returned None, which is not a Status",
     "score-returns-1000": "plugin Faulty: score 1000 of node",
     "reserve-raises": "plugin Faulty: RuntimeError: boom",
     "permit-waits": "plugin Faulty: permit took more than",
-    "prebind-returns-nothing": "plugin Faulty: pre_bind returned None, which is no Status",
+    "prebind-returns-nothing": "plugin Faulty: pre_bind returned None, which is not a Status",
 }
 """{pod: the beginning of the message in its status}"""
 

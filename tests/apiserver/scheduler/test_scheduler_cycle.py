@@ -107,7 +107,7 @@ class HighScore:
     ("plugin", "message"),
     [
         (Raising(), "plugin Raising: RuntimeError: boom"),
-        (NoStatus(), "plugin NoStatus: filter returned None, which is no Status"),
+        (NoStatus(), "plugin NoStatus: filter returned None, which is not a Status"),
         (Unhashable(), "TypeError: unhashable type: 'list'"),
         (HighScore(), "plugin HighScore: score 1000 of node a is not between 0 and 100"),
     ],

@@ -118,7 +118,7 @@ async def test_an_extender_restricts_the_victims_of_preemption(api, client, run,
     ("extender", "message"),
     [
         ({"urlPrefix": "example.com"}, r"extenders\[0\].urlPrefix: 'example.com' does not start with http"),
-        ({"httpTimeout": "soon"}, "httpTimeout: 'soon' is no duration"),
+        ({"httpTimeout": "soon"}, "httpTimeout: 'soon' is not a duration"),
         ({"weight": 0}, "weight: 0 is not between 1 and 100"),
         ({"filter": "x"}, "unknown field 'filter'"),
         ({"tlsConfig": {"caFile": "/missing"}, "enableHTTPS": True}, "extender https://x: .*No such file"),

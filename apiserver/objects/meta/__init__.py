@@ -15,7 +15,7 @@ Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
 
 from __future__ import annotations
 
-from apiserver.objects.meta.addresses import IP_TEXT, STRICT_TEXTS, cidr_problem, ip_problem, parse_cidr, parse_ip
+from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_problem, ip_problem, parse_cidr, parse_ip
 from apiserver.objects.meta.causes import (
     at,
     child,
@@ -41,7 +41,7 @@ from apiserver.objects.meta.codec import (
     deep_copy,
     encode,
     encode_yaml,
-    go_text,
+    go_format,
     load_documents,
     not_a_patch,
     parse_json,

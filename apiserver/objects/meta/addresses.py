@@ -12,9 +12,9 @@ import re
 from collections.abc import Callable
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
 
-IP_TEXT = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
-CIDR_TEXT = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
-STRICT_TEXTS = (
+INVALID_IP = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
+INVALID_CIDR = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
+STRICT_ERRORS = (
     "must not have leading 0s",
     "must not be an IPv4-mapped IPv6 address",
     "must not have leading 0s in IP or prefix length",
@@ -42,13 +42,13 @@ def parse_cidr(text: str) -> IPv4Interface | IPv6Interface:
 
 
 def ip_problem(text: str, *, is_canonical: bool = False) -> str:
-    """The error of an IP address, or "". is_canonical: whether canonical form is required, as in newer kinds."""
+    """Returns the validation error of an IP address, or "". `is_canonical` requires canonical form, as newer kinds do."""
     try:
         found = parse_ip(text)
     except ValueError:
-        return STRICT_TEXTS[0] if _has_zeros(text, parse_ip) else IP_TEXT
+        return STRICT_ERRORS[0] if _has_zeros(text, parse_ip) else INVALID_IP
     if isinstance(found, IPv6Address) and found.ipv4_mapped:
-        return STRICT_TEXTS[1]
+        return STRICT_ERRORS[1]
     return f'must be in canonical form ("{found}")' if is_canonical and str(found) != text else ""
 
 
@@ -56,16 +56,16 @@ def cidr_problem(text: str, *, is_canonical: bool = False) -> str:
     try:
         found = parse_cidr(text)
     except ValueError:
-        return STRICT_TEXTS[2] if _has_zeros(text, parse_cidr) else CIDR_TEXT
+        return STRICT_ERRORS[2] if _has_zeros(text, parse_cidr) else INVALID_CIDR
     if isinstance(found.ip, IPv6Address) and found.ip.ipv4_mapped:
-        return STRICT_TEXTS[3]
+        return STRICT_ERRORS[3]
     if found.ip != found.network.network_address:
-        return STRICT_TEXTS[4]
+        return STRICT_ERRORS[4]
     return f'must be in canonical form ("{found}")' if is_canonical and str(found) != text else ""
 
 
 def without_zeros(text: str) -> str:
-    """An address or CIDR without leading zeros, which Kubernetes ignores where it is not strict."""
+    """Strips leading zeros from an address or CIDR. Kubernetes ignores them where validation is not strict."""
     return _ZEROS.sub("", text)
 
 

@@ -32,11 +32,11 @@ _NO_SCALAR = {
 }
 
 
-# Checking -------------------------------------------------------------------------------------------------------------
+# Validation ----------------------------------------------------------------------------------------------------------
 
 
 def find_problems(shape: Shape, obj: Any) -> list[str]:
-    """Why a configuration cannot be applied: unknown fields, wrong types, duplicate items, items without keys."""
+    """Validates a configuration. Reports unknown fields, invalid types, duplicate items and items without keys."""
     problems: list[str] = []
     _check(shape, obj, "", problems)
     return problems[:MAX_PROBLEMS]
@@ -52,15 +52,15 @@ def _check(shape: Shape, value: Any, path: str, problems: list[str]) -> None:
     path = path[:MAX_PATH_CHARS]
     kind = shape.kind
     if kind == LEAF_SHAPE:
-        _check_whole(shape.type, value, path, problems)
+        _check_atomic(shape.type, value, path, problems)
     elif kind in (LIST_MAP, SET):
         if not isinstance(value, list):
-            problems.append(_at(path, f"expected list, got {_shown(value)}"))
+            problems.append(_at(path, f"expected list, got {_format_value(value)}"))
             return
         _check_items(shape, value, path, problems)
     else:
         if not isinstance(value, dict):
-            problems.append(_at(path, f"expected map, got {_shown(value)}"))
+            problems.append(_at(path, f"expected map, got {_format_value(value)}"))
             return
         for key, inner in value.items():
             if len(problems) >= MAX_PROBLEMS:
@@ -98,7 +98,7 @@ def _check_items(shape: Shape, items: list[Any], path: str, problems: list[str])
             _check(shape.item, item, f"{path}{render_step(label)}", problems)
 
 
-def _check_whole(type_: Type, value: Any, path: str, problems: list[str]) -> None:
+def _check_atomic(type_: Type, value: Any, path: str, problems: list[str]) -> None:
     """Checks a value that has one owner: a scalar, or an atomic list, map or struct with everything in it."""
     if value is None or len(problems) >= MAX_PROBLEMS:
         return
@@ -106,22 +106,22 @@ def _check_whole(type_: Type, value: Any, path: str, problems: list[str]) -> Non
     kind = type_.kind
     if kind in (STRUCT_TYPE, MAP_TYPE):
         if not isinstance(value, dict):
-            problems.append(_at(path, f"expected map, got {_shown(value)}"))
+            problems.append(_at(path, f"expected map, got {_format_value(value)}"))
             return
         for key, inner in value.items():
             field = type_.fields.get(key)
             inner_type = type_.item if field is None else field.type
             if inner_type is not None:
-                _check_whole(inner_type, inner, f"{path}.{key}", problems)
+                _check_atomic(inner_type, inner, f"{path}.{key}", problems)
             elif type_.fields:
                 problems.append(_at(f"{path}.{key}", "field not declared in schema"))
         return
     if kind == LIST_TYPE:
         if not isinstance(value, list):
-            problems.append(_at(path, f"expected list, got {_shown(value)}"))
+            problems.append(_at(path, f"expected list, got {_format_value(value)}"))
             return
         for index, inner in enumerate(value):
-            _check_whole(type_.item or type_, inner, f"{path}[{index}]", problems)
+            _check_atomic(type_.item or type_, inner, f"{path}[{index}]", problems)
         return
     if kind in (INT32, INT64, DOUBLE):
         if isinstance(value, bool) or not isinstance(value, int | float):
@@ -149,12 +149,12 @@ def _go_type(value: Any) -> str:
 
 
 def _go_value(value: Any) -> str:
-    """A value as Go prints it."""
+    """Formats a value as Go prints it."""
     inner = orjson.dumps(value).decode() if not isinstance(value, list | dict) else f"{_go_type(value)}{{...}}"
     return f"&value.valueUnstructured{{Value:{inner}}}"
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     inner = value if isinstance(value, str) else orjson.dumps(value).decode()
     return f"&{{{inner}}}"
 
@@ -169,7 +169,7 @@ def merge(shape: Shape, live: dict[str, Any], config: dict[str, Any]) -> dict[st
 
 
 def _merge(shape: Shape, left: Any, right: Any) -> Any:
-    """The merged value. Both arguments and the result may be _ABSENT."""
+    """Returns the merged value. Both arguments and the result may be _ABSENT."""
     kind = shape.kind
     if right is _ABSENT:
         return left
@@ -198,7 +198,7 @@ def _merge(shape: Shape, left: Any, right: Any) -> Any:
 
 
 def _merge_lists(shape: Shape, left: list[Any], right: list[Any]) -> list[Any]:
-    """The items of both lists. Items of the configuration are in its order; the others keep their relative positions."""
+    """Merges two lists. Items of the configuration keep its order; the other items keep their relative positions."""
     item = shape.item
     assert item is not None
     inside = item if shape.kind == LIST_MAP else None
@@ -253,7 +253,7 @@ def _merge_lists(shape: Shape, left: list[Any], right: list[Any]) -> list[Any]:
 
 
 def remove(shape: Shape, value: Any, fields: Node) -> Any:
-    """The value without the members of `fields`. Keeps maps and lists that become empty."""
+    """Returns the value without the members of `fields`. Keeps maps and lists that become empty."""
     if not fields:
         return value
     kind = shape.kind
@@ -283,7 +283,7 @@ def remove(shape: Shape, value: Any, fields: Node) -> Any:
 def prune(shape: Shape, merged: dict[str, Any], last: Node, held: Node) -> dict[str, Any]:
     """Removes fields that no manager owns any more.
 
-    last: the fields that the manager applied the previous time. held: the fields that all managers own now.
+    `last` has the fields that the manager applied the previous time, `held` the fields that all managers own now.
     """
     if not last:
         return merged

@@ -2,7 +2,7 @@
 
 `path` is a field path, such as "spec.containers[0].image". `child` and `at` append a step to a path.
 
-Upstream: apimachinery util/validation/field.
+Upstream: apimachinery pkg/util/validation/field.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ def child(path: str, name: str) -> str:
 
 
 def at(path: str, index: int | str) -> str:
-    """The path of an item of a list or map."""
+    """Returns the path of an item of a list or map."""
     return f"{path[:MAX_PATH_CHARS]}[{index}]"
 
 
 def shown(value: Any) -> str:
-    """A value as JSON, for messages. Like Go's encoder, it escapes <, > and & in objects and lists."""
+    """Formats a value as JSON, for messages. Like Go's encoder, it escapes <, > and & in objects and lists."""
     text = orjson.dumps(value).decode()
     if isinstance(value, dict | list):
         text = text.replace("<", r"\u003c").replace(">", r"\u003e").replace("&", r"\u0026")
@@ -66,7 +66,7 @@ def not_found_value(path: str, value: Any) -> Cause:
 
 
 def too_long(path: str, limit: int) -> Cause:
-    """The field error for a value that is longer than `limit` bytes."""
+    """Returns the field error for a value that is longer than `limit` bytes."""
     return Cause("FieldValueTooLong", f"Too long: may not be more than {limit} bytes", path)
 
 

@@ -7,6 +7,8 @@ in the encoded result: if they differ, a key may have been dropped, and a slower
 Errors are BadRequest, or 413 for a body that is too large, with kube-apiserver's messages.
 
 PyYAML, yaml_reader and yaml_writer are imported lazily, because most clients send no YAML.
+
+Upstream: apimachinery pkg/runtime/serializer/json.
 """
 
 from __future__ import annotations
@@ -27,17 +29,18 @@ MAX_DUPLICATES = 100
 MAX_OBJECTS = 100_000
 """Maximum number of JSON objects in a body. Objects that can be stored (1.5 MB) have fewer; three million would take minutes."""
 MAX_PATHS_CHARS = 32 * 1024 * 1024
-"""Limit for the paths of all keys of a body together: each contains the keys above it. Later duplicates are not found."""
+"""Limit for the total length of all key paths in a body. Duplicates beyond it are not detected."""
 _SUMMARY_BYTES = 30
 
 
 class Decoded(NamedTuple):
     """A parsed body.
 
-    duplicates: the paths of duplicate keys in JSON, such as "metadata.name", in order.
-    places: if there are duplicates, the position of each key among all keys, by path; a duplicate is under "PATH
-    again".
-    lines: the errors for duplicate keys in YAML, such as `line 4: key "name" already set in map`.
+    Attributes:
+        duplicates: The paths of duplicate keys in JSON, such as "metadata.name", in order.
+        places: If there are duplicates, the position of each key among all keys, by path. A duplicate is under "PATH
+            again".
+        lines: The errors for duplicate keys in YAML, such as `line 4: key "name" already set in map`.
     """
 
     obj: dict[str, Any]
@@ -47,7 +50,7 @@ class Decoded(NamedTuple):
 
 
 def encode(obj: Any) -> bytes:
-    """Compact JSON. Raises TypeError for numbers over 64 bits and a depth over 254."""
+    """Encodes compact JSON. Raises TypeError for numbers over 64 bits and a depth over 254."""
     return orjson.dumps(obj)
 
 
@@ -57,37 +60,37 @@ def trim(text: bytes) -> bytes:
 
 
 def sorted_json(obj: Any) -> str:
-    """Compact JSON with its keys in order."""
+    """Returns compact JSON with sorted keys."""
     return orjson.dumps(obj, option=orjson.OPT_SORT_KEYS).decode()
 
 
 def check_objects(value: Any, bound: int) -> None:
-    """Raises RequestEntityTooLarge for a value with too many objects. bound: an upper limit of their number."""
+    """Raises RequestEntityTooLarge for a value with too many objects. `bound` is a known upper bound of their number."""
     if bound <= MAX_OBJECTS:
         return
-    left, waiting = MAX_OBJECTS, [value]
-    while waiting:
-        each = waiting.pop()
+    left, stack = MAX_OBJECTS, [value]
+    while stack:
+        each = stack.pop()
         inner = each.values() if isinstance(each, dict) else each
         left -= isinstance(each, dict)
         if left < 0:
             raise too_large(f"Request entity too large: limit is {MAX_OBJECTS} objects")
-        waiting += [one for one in inner if isinstance(one, dict | list)]
+        stack += [one for one in inner if isinstance(one, dict | list)]
 
 
 def encode_yaml(obj: Any) -> bytes:
-    """YAML in block style with sorted keys, like kube-apiserver's."""
+    """Encodes YAML in block style with sorted keys, like kube-apiserver."""
     from apiserver.objects.meta.yaml_writer import write_yaml
 
     return write_yaml(obj)
 
 
 _MAX_INTEGER = 2**64
-"""orjson writes no larger integers."""
+"""The upper bound of the integers that orjson encodes."""
 
 
 def go_float(value: int | float) -> int | float:
-    """A number of type float64 as Go writes it in JSON: without a fraction and an exponent if it is whole."""
+    """Returns a float64 as Go writes it in JSON: without a fraction and an exponent if it is an integer."""
     if isinstance(value, int) and -(2**53) <= value <= 2**53:
         return value
     value = float(value)
@@ -103,22 +106,22 @@ def shorten_floats(obj: dict[str, Any]) -> None:
     """Applies `go_float` to all floats in an object, in place, as for objects without a Go type: 1e+06 becomes 1000000."""
     if not _MAYBE_WHOLE.search(orjson.dumps(obj)):
         return
-    waiting: list[Any] = [obj]
-    while waiting:
-        each = waiting.pop()
+    stack: list[Any] = [obj]
+    while stack:
+        each = stack.pop()
         for key, value in each.items() if isinstance(each, dict) else enumerate(each):
             if isinstance(value, float):
                 each[key] = go_float(value)
             elif isinstance(value, dict | list):
-                waiting.append(value)
+                stack.append(value)
 
 
-def go_text(value: Any) -> str:
-    """A JSON value in the format of Go's fmt package."""
+def go_format(value: Any) -> str:
+    """Formats a JSON value like Go's fmt package."""
     if isinstance(value, dict):
-        return f"map[{' '.join(f'{key}:{go_text(value[key])}' for key in sorted(value))}]"
+        return f"map[{' '.join(f'{key}:{go_format(value[key])}' for key in sorted(value))}]"
     if isinstance(value, list):
-        return f"[{' '.join(go_text(item) for item in value)}]"
+        return f"[{' '.join(go_format(item) for item in value)}]"
     if value is None:
         return "<nil>"
     return ("true" if value else "false") if isinstance(value, bool) else str(value)
@@ -130,29 +133,29 @@ def deep_copy(obj: Any) -> Any:
 
 
 def decode_json(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_BYTES) -> Decoded:
-    """Parses a request body that must be a JSON object. kind: the expected one, for errors.
+    """Parses a request body that must be a JSON object. Errors name `kind` as the expected kind.
 
     Raises BadRequest, or RequestEntityTooLarge.
     """
     _check_size(body, max_bytes)
-    value = parse_json(body, lambda why: bad_request(_unrecognized(kind, why, body)))
+    value = parse_json(body, lambda message: bad_request(_unrecognized(kind, message, body)))
     if not isinstance(value, dict):
-        why = f'json: cannot unmarshal {JSON_NAMES[type(value)]} into Go value of type struct {{ APIVersion string "json:\\"apiVersion,omitempty\\""; Kind string "json:\\"kind,omitempty\\"" }}'  # noqa: E501
-        raise bad_request(_unrecognized(kind, why, body))
+        message = f'json: cannot unmarshal {JSON_NAMES[type(value)]} into Go value of type struct {{ APIVersion string "json:\\"apiVersion,omitempty\\""; Kind string "json:\\"kind,omitempty\\"" }}'  # noqa: E501
+        raise bad_request(_unrecognized(kind, message, body))
     return _with_duplicates(body, value)
 
 
 _PARSE_ERROR = "couldn't get version/kind; json parse error: "
 
 
-def not_a_patch(why: str) -> Exception:
-    return bad_request(f"error decoding patch: {why.removeprefix(_PARSE_ERROR)}")
+def not_a_patch(message: str) -> Exception:
+    return bad_request(f"error decoding patch: {message.removeprefix(_PARSE_ERROR)}")
 
 
 def decode_patch(body: bytes, reject: Callable[[str], Exception] = not_a_patch) -> Decoded:
-    """Parses a merge or strategic patch. Raises reject(why), or RequestEntityTooLarge."""
+    """Parses a merge patch or strategic merge patch. Raises `reject(message)`, or RequestEntityTooLarge."""
     _check_size(body, MAX_BODY_BYTES)
-    value = parse_json(body, lambda why: reject(why.removeprefix(_PARSE_ERROR)))
+    value = parse_json(body, lambda message: reject(message.removeprefix(_PARSE_ERROR)))
     if not isinstance(value, dict):
         name = JSON_NAMES[type(value)]
         raise reject(f"json: cannot unmarshal {name} into Go value of type map[string]interface {{}}")
@@ -168,7 +171,7 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
     _check_size(body, max_bytes)
     try:
         value, lines = read_yaml(body)
-        # Through JSON, which turns keys into strings and aliases into copies, and rejects values that JSON does not have.
+        # A JSON round trip turns keys into strings and aliases into copies, and rejects non-JSON values.
         value = orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS | orjson.OPT_SORT_KEYS))
     except (yaml.YAMLError, ValueError, orjson.JSONEncodeError) as error:
         raise bad_request(_unrecognized(kind, f"error converting YAML to JSON: {_first_line(error)}", body)) from None
@@ -179,7 +182,7 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
 
 
 def load_documents(text: bytes) -> list[Any]:
-    """The documents of a YAML or JSON file of any size. Raises ValueError."""
+    """Parses the documents of a YAML or JSON file of any size. Raises ValueError."""
     import yaml
 
     from apiserver.objects.meta.yaml_reader import read_documents
@@ -191,7 +194,7 @@ def load_documents(text: bytes) -> list[Any]:
 
 
 def parse_json(body: bytes, error: Callable[[str], Exception] = bad_request) -> Any:
-    """Parses any JSON value. Raises error(why)."""
+    """Parses any JSON value. Raises `error(message)` if the body is invalid."""
     try:
         return orjson.loads(body)
     except orjson.JSONDecodeError as problem:
@@ -209,13 +212,13 @@ def _check_size(body: bytes, max_bytes: int) -> None:
         raise too_large(f"Request entity too large: limit is {max_bytes}")
 
 
-def _unrecognized(kind: str, why: str, body: bytes) -> str:
-    why = why.removeprefix(_PARSE_ERROR)
-    return f"the object provided is unrecognized (must be of type {kind}): {_PARSE_ERROR}{why} ({summarize_body(body)})"
+def _unrecognized(kind: str, message: str, body: bytes) -> str:
+    message = message.removeprefix(_PARSE_ERROR)
+    return f"the object provided is unrecognized (must be of type {kind}): {_PARSE_ERROR}{message} ({summarize_body(body)})"
 
 
 def summarize_body(body: bytes) -> str:
-    """The beginning of a body, for errors."""
+    """Returns the beginning of a body, for error messages."""
     if not body:
         return "<empty>"
     cut = body[:_SUMMARY_BYTES]
@@ -228,7 +231,7 @@ def _first_line(error: Exception) -> str:
 
 
 def _go_syntax_error(body: bytes, problem: orjson.JSONDecodeError) -> str:
-    """Go's message for a syntax error: input that ends too early, or the first unexpected character."""
+    """Returns Go's message for a syntax error: truncated input, or the first unexpected character."""
     text = body.decode("utf-8", "replace")
     try:
         json.loads(text)
@@ -246,19 +249,19 @@ def _go_syntax_error(body: bytes, problem: orjson.JSONDecodeError) -> str:
 
 
 def _may_have_duplicates(body: bytes, value: dict[str, Any]) -> bool:
-    """Returns False only if there are none: without a dropped key, the encoded object has at least two quotes less.
+    """Returns False only if there are none: after a dropped key, the encoded object has at least two quotes fewer.
 
     An escaped quote could compensate for that, so a body with \\u0022 may always have duplicates.
     """
     try:
-        again = orjson.dumps(value)
+        encoded = orjson.dumps(value)
     except orjson.JSONEncodeError as problem:
         raise bad_request(f"json: {problem}") from None
-    return body.count(b'"') != again.count(b'"') or b"\\u0022" in body
+    return body.count(b'"') != encoded.count(b'"') or b"\\u0022" in body
 
 
 def _with_duplicates(body: bytes, value: dict[str, Any]) -> Decoded:
-    """Raises RequestEntityTooLarge for a body with too many objects."""
+    """Adds the body's duplicate keys to its value. Raises RequestEntityTooLarge for too many objects."""
     check_objects(value, body.count(b"{"))
     if not _may_have_duplicates(body, value):
         return Decoded(value)
@@ -270,10 +273,10 @@ def _with_duplicates(body: bytes, value: dict[str, Any]) -> Decoded:
 
 
 def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
-    """See Decoded. A JSON object is read as a tuple of its (key, value) pairs, with duplicate keys."""
+    """Returns `Decoded.duplicates` and `Decoded.places`. Reads each object as a tuple of (key, value) pairs."""
     found: list[str] = []
     places: dict[str, int] = {}
-    chars = 0  # in the paths
+    chars = 0  # the total length of the paths
 
     def walk(value: list[Any] | tuple[Any, ...], path: str) -> None:
         nonlocal chars

@@ -78,22 +78,22 @@ def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, 
     for label, values in after.items():
         known = before.get(label)
         if known is None:
-            changed[label] = _whole(shape, values)
+            changed[label] = _item_fields(shape, values)
         elif known != values:
             if len(known) == len(values) == 1:
                 _compare_values(label, item, known[0], values[0], changed, removed)
             elif len(known) > 1 and len(values) > 1:
                 changed[label] = LEAF
             else:  # the item is duplicated in only one of the lists
-                changed[label], removed[label] = _whole(shape, values), _whole(shape, known)
+                changed[label], removed[label] = _item_fields(shape, values), _item_fields(shape, known)
     for label, values in before.items():
         if label not in after:
-            removed[label] = _whole(shape, values)
+            removed[label] = _item_fields(shape, values)
     return changed, removed
 
 
-def _whole(shape: Shape, values: list[Any]) -> Node:
-    """The fields of an added or removed item. Duplicate items are owned as one value."""
+def _item_fields(shape: Shape, values: list[Any]) -> Node:
+    """Returns the fields of an added or removed item. Duplicate items are owned as one value."""
     item = shape.item
     if len(values) > 1 or shape.kind == SET or item is None:
         return LEAF
@@ -108,7 +108,7 @@ def _by_label(shape: Shape, items: list[Any]) -> dict[str, list[Any]]:
 
 
 def fields_of(shape: Shape, value: Any) -> Node:
-    """The fields that an applied configuration (or a subtree of it) sets: leaves, items of lists, keys of maps."""
+    """Returns the fields that an applied configuration (or a subtree of it) sets: leaves, list items, map keys."""
     kind = shape.kind
     steps: Node = {}
     if kind == LEAF_SHAPE:

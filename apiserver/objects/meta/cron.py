@@ -6,8 +6,9 @@
     TZ=Zone or CRON_TZ=Zone before any of these
 
 If both the day of the month and the day of the week are restricted, one of them has to match. Times that a clock change skips are
-skipped, and times that it repeats come twice. Source of the rules: github.com/robfig/cron/v3 (parser.go, spec.go), which
-Kubernetes uses.
+skipped, and times that it repeats occur twice.
+
+Upstream: github.com/robfig/cron/v3 (parser.go, spec.go), which Kubernetes uses.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from apiserver.objects.meta.times import parse_duration
 
 MAX_YEARS = 5
-"""How far ahead the next time is searched. Some schedules have none, such as February 30."""
+"""The search horizon for the next activation. Some schedules have none, such as February 30."""
 
 _MONTHS = {
     name: n
@@ -49,9 +50,11 @@ class CronError(ValueError):
 
 
 class Schedule(NamedTuple):
-    """A schedule. every_s: for @every, which ignores the other fields.
+    """A parsed schedule.
 
-    either_day: one of `days` and `weekdays` has to match, not both.
+    Attributes:
+        either_day: Whether only one of `days` and `weekdays` has to match.
+        every_s: The interval of @every, which ignores the other fields.
     """
 
     minutes: frozenset[int]
@@ -64,7 +67,7 @@ class Schedule(NamedTuple):
     every_s: float = 0.0
 
     def next_after(self, now_s: float) -> float | None:
-        """The first time after now_s, in seconds since the epoch; None if there is none in five years."""
+        """Returns the first activation after `now_s`, in Unix seconds, or None if there is none in five years."""
         if self.every_s:
             return float(int(now_s) + max(int(self.every_s), 1))
         at = datetime.fromtimestamp((int(now_s) // 60 + 1) * 60, UTC)
@@ -79,7 +82,7 @@ class Schedule(NamedTuple):
                 tomorrow = local.date() + timedelta(days=1)
                 at = self._local_midnight(tomorrow.year, tomorrow.month, tomorrow.day)
             elif local.hour not in self.hours:
-                # In UTC, so that a clock change neither skips nor adds an hour.
+                # The step is in UTC, so that a clock change neither skips nor adds an hour.
                 at += timedelta(minutes=60 - local.minute)
             elif local.minute not in self.minutes:
                 at += timedelta(minutes=1)
@@ -95,7 +98,7 @@ class Schedule(NamedTuple):
 
 
 def parse_schedule(text: str, time_zone: str = "") -> Schedule:
-    """Parses a schedule. time_zone: an IANA name, by default UTC. Raises CronError."""
+    """Parses a schedule. `time_zone` is an IANA name, by default UTC. Raises CronError."""
     zone = _zone(time_zone) if time_zone else UTC
     if not text:
         raise CronError("empty spec string")
@@ -104,17 +107,17 @@ def parse_schedule(text: str, time_zone: str = "") -> Schedule:
         zone = _zone(name.partition("=")[2])
         text = text.strip()
     if text.startswith("@every "):
-        everything: frozenset[int] = frozenset()
+        unused: frozenset[int] = frozenset()
         every_s = _duration_s(text.removeprefix("@every "))
-        return Schedule(everything, everything, everything, everything, everything, False, zone, every_s)
+        return Schedule(unused, unused, unused, unused, unused, False, zone, every_s)
     if text.startswith("@"):
         if text not in _DESCRIPTORS:
             raise CronError(f"unrecognized descriptor: {text}")
         text = _DESCRIPTORS[text]
-    parts = text.split()
-    if len(parts) != len(_FIELDS):
-        raise CronError(f"expected exactly 5 fields, found {len(parts)}: [{' '.join(parts)}]")
-    fields = [_parse_field(part, *rule) for part, rule in zip(parts, _FIELDS, strict=True)]
+    specs = text.split()
+    if len(specs) != len(_FIELDS):
+        raise CronError(f"expected exactly 5 fields, found {len(specs)}: [{' '.join(specs)}]")
+    fields = [_parse_field(spec, *rule) for spec, rule in zip(specs, _FIELDS, strict=True)]
     minutes, hours, days, months, weekdays = (values for values, _ in fields)
     either_day = not fields[2][1] and not fields[4][1]
     return Schedule(minutes, hours, days, months, weekdays, either_day, zone)
@@ -128,11 +131,11 @@ def _zone(name: str) -> tzinfo:
 
 
 def _parse_field(text: str, low: int, high: int, names: dict[str, int]) -> tuple[frozenset[int], bool]:
-    """(the values, whether every value is allowed)"""
+    """Parses one field. Returns its values, and whether it is a wildcard."""
     values: set[int] = set()
     star = False
-    for part in text.split(","):
-        found, is_star = _parse_range(part, low, high, names)
+    for spec in text.split(","):
+        found, is_star = _parse_range(spec, low, high, names)
         values |= found
         star = star or is_star
     return frozenset(values), star

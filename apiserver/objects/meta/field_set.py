@@ -29,8 +29,8 @@ LEAF: Node = {}
 SELF = "."
 
 MAX_DEPTH = 100
-FEW = 32
-"""Size limit for the cache of step orders."""
+MAX_CACHED_STEPS = 32
+"""The maximum number of steps of a node whose sort order is cached."""
 
 
 def is_member(node: Node) -> bool:
@@ -39,14 +39,14 @@ def is_member(node: Node) -> bool:
 
 
 def make_node(member: bool, steps: Node) -> Node | None:
-    """The node with these steps below it; None if it has no members. steps: without `.`"""
+    """Returns the node with these steps below it, or None if it has no members. `steps` must not contain `.`."""
     if not steps:
         return LEAF if member else None
     return {SELF: LEAF, **steps} if member else steps
 
 
 def union(left: Node, right: Node) -> Node:
-    """The members of at least one set. Returns `left` itself if it has all members of `right`."""
+    """Returns the members of at least one set. The result is `left` itself if that has all members of `right`."""
     if not left:
         return right
     joined = left
@@ -71,7 +71,7 @@ def _union_nodes(left: Node, right: Node) -> Node:
 
 
 def difference(left: Node, right: Node) -> Node:
-    """The members of `left` that are not members of `right`. Returns `left` itself if it has none of them."""
+    """Returns the members of `left` that are not in `right`. The result is `left` itself if the sets are disjoint."""
     rest = left
     for label, other in right.items():
         node = left.get(label)
@@ -92,7 +92,7 @@ def difference(left: Node, right: Node) -> Node:
 
 
 def intersection(left: Node, right: Node) -> Node:
-    """The members of both sets."""
+    """Returns the members of both sets."""
     both: Node = {}
     for label, node in left.items():
         other = right.get(label)
@@ -105,7 +105,7 @@ def intersection(left: Node, right: Node) -> Node:
 
 
 def without_prefixes(left: Node, prefixes: Node) -> Node:
-    """`left` without the members of `prefixes` and everything below them."""
+    """Returns `left` without the members of `prefixes` and everything below them."""
     rest: Node = {}
     for label, node in left.items():
         other = prefixes.get(label)
@@ -122,7 +122,7 @@ ANY = "*"
 
 
 def within_prefixes(left: Node, prefixes: Node) -> Node:
-    """The subset of `left` at or below the members of `prefixes`. The step ANY matches every step."""
+    """Returns the subset of `left` at or below the members of `prefixes`. The step ANY matches every step."""
     rest: Node = {}
     for label, node in left.items():
         other = prefixes.get(label)
@@ -152,18 +152,18 @@ def has(left: Node, path: tuple[str, ...]) -> bool:
 
 
 def set_of_path(path: tuple[str, ...]) -> Node:
-    """The set with one member."""
+    """Returns the set whose only member is `path`."""
     node = LEAF
     for label in reversed(path):
         node = {label: node}
     return node
 
 
-# Text ---------------------------------------------------------------------------------------------------------------
+# Formatting ---------------------------------------------------------------------------------------------------------
 
 
 def paths(node: Node, prefix: str = "") -> Iterator[str]:
-    """The members as strings, such as `.spec.containers[name="c"].image`, in Kubernetes' order."""
+    """Yields the members as strings, such as `.spec.containers[name="c"].image`, in Kubernetes' order."""
     labels = sorted((label for label in node if label != SELF), key=_order)
     for label in labels:
         if is_member(node[label]):
@@ -177,9 +177,9 @@ _KINDS = {"f": 0, "k": 1, "v": 2, "i": 3}
 
 
 def in_order(node: Node) -> Node:
-    """The set with its steps in Kubernetes' order. Returns `node` itself if they are."""
+    """Sorts the steps of a set in Kubernetes' order. Returns `node` itself if it is already sorted."""
     known = tuple(node)
-    labels = _sorted_few(known) if len(known) <= FEW else _sorted(known)
+    labels = _sorted_cached(known) if len(known) <= MAX_CACHED_STEPS else _sorted(known)
     made = node if labels == known else {label: node[label] for label in labels}
     for label in labels:
         inner = node[label]
@@ -198,8 +198,8 @@ def _sorted(labels: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(ordered)
 
 
-_sorted_few = lru_cache(maxsize=1024)(_sorted)
-"""Most objects of a kind have the same fields."""
+_sorted_cached = lru_cache(maxsize=1024)(_sorted)
+"""A cached `_sorted`, because most objects of a kind have the same fields."""
 
 
 def _order(label: str) -> tuple[int, Any]:
@@ -211,7 +211,7 @@ def _order(label: str) -> tuple[int, Any]:
 
 
 def _rank(value: Any) -> tuple[int, Any]:
-    """Numbers sort before strings, and strings before other values."""
+    """Returns a sort key: numbers sort before strings, and strings before other values."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         return 0, value
     return (1, value) if isinstance(value, str) else (2, orjson.dumps(value))
@@ -228,7 +228,7 @@ def render_step(label: str) -> str:
 
 
 def parse_fields(fields: Any, depth: int = 0) -> Node:
-    """Checks a field set from a client, and converts its keys to canonical form. Raises ValueError."""
+    """Validates a field set from a client, and converts its keys to canonical form. Raises ValueError."""
     if not isinstance(fields, dict):
         raise ValueError(f"expected a map of fields, got {type(fields).__name__}")
     if depth > MAX_DEPTH:

@@ -7,7 +7,7 @@ version.
     Apply     owns the fields in its configuration. It fails if it would change fields of other managers, unless it is forced.
               It removes fields that were in its previous configuration and are not in the new one, if no other manager owns them
 
-Upstream: apimachinery util/managedfields; structured-merge-diff, package merge.
+Upstream: apimachinery pkg/util/managedfields; structured-merge-diff, package merge.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ MAX_UPDATE_MANAGERS = 10
 
 
 class Manager(NamedTuple):
-    """The owner of fields. api_version: "" for an Apply, which has one entry for all versions."""
+    """A field manager. `api_version` is "" for an Apply, which has one entry for all versions."""
 
     name: str
     operation: str
@@ -52,7 +52,12 @@ class Manager(NamedTuple):
 
 
 class Owned(NamedTuple):
-    """The fields of a manager, as a field set (field_set.py) in Kubernetes' order. time: of the last write; "": unknown."""
+    """The fields that a manager owns.
+
+    Attributes:
+        fields: A field set (field_set.py) in Kubernetes' order.
+        time: The time of the last write, or "" if it is unknown.
+    """
 
     fields: Node
     time: str
@@ -63,9 +68,12 @@ Managed = dict[Manager, Owned]
 
 
 class WriteContext(NamedTuple):
-    """The field manager of a write, and the fields that the write can change. now: the time, as a string.
+    """The field manager of a write, and the fields that the write can change.
 
-    reset: fields that it cannot change, with everything below them. only: if not empty, the fields that it can change.
+    Attributes:
+        now: The time of the write, as a string.
+        reset: The fields that it cannot change, with everything below them.
+        only: If not empty, the only fields that it can change.
     """
 
     name: str
@@ -80,7 +88,7 @@ class WriteContext(NamedTuple):
         return Manager(name, operation, self.api_version if operation == UPDATE else "", self.subresource)
 
     def reached(self, fields: Node) -> Node:
-        """The subset of the fields that the write can change."""
+        """Returns the subset of the fields that the write can change."""
         if self.only:
             return within_prefixes(fields, self.only)
         return without_prefixes(fields, self.reset) if self.reset else fields
@@ -113,7 +121,7 @@ def decode_managed(entries: Any, *, trusted: bool = False) -> Managed:
 
 
 def encode_managed(managed: Managed) -> list[Object]:
-    """The entries of managedFields in Kubernetes' order: Apply first, then by time, then by name."""
+    """Returns the entries of managedFields in Kubernetes' order: Apply first, then by time, then by name."""
     return [_entry(manager, owned) for manager, owned in sorted(managed.items(), key=_entry_order)]
 
 
@@ -152,10 +160,10 @@ def equal_ignoring_times(left: Any, right: Any) -> bool:
         return True
     if not left or not right or len(left) != len(right):
         return False
-    return sorted(map(_timeless, left), key=repr) == sorted(map(_timeless, right), key=repr)
+    return sorted(map(_without_time, left), key=repr) == sorted(map(_without_time, right), key=repr)
 
 
-def _timeless(entry: Object) -> Object:
+def _without_time(entry: Object) -> Object:
     return {key: value for key, value in entry.items() if key != "time"}
 
 
@@ -169,7 +177,7 @@ _SERVERS_ROOT = ("f:apiVersion", "f:kind")
 
 
 def _strip(fields: Node) -> Node:
-    """The fields without those that only the server sets."""
+    """Removes the fields that only the server sets."""
     metadata = fields.get("f:metadata")
     if metadata is None:
         if "f:apiVersion" not in fields and "f:kind" not in fields:
@@ -190,7 +198,7 @@ _specs: ResultCache[Node] = ResultCache()
 
 
 def _fields_of(shape: Shape, obj: Object) -> Node:
-    """The result of `fields_of_new`, cached for each spec of a built-in kind. The shapes of custom resources come and go."""
+    """Returns `fields_of_new`, cached for each spec of a built-in kind. The shapes of custom resources can change."""
     spec = obj.get("spec")
     if type(spec) is not dict or not spec or not shape.present:
         return in_order(fields_of_new(shape, obj))
@@ -198,38 +206,38 @@ def _fields_of(shape: Shape, obj: Object) -> Node:
     known = _specs.find(key)
     if known is None:
         known = _specs.keep(key, in_order(fields_of_new(shape, {"spec": spec})))
-    rest = in_order(fields_of_new(shape, {name: part for name, part in obj.items() if name != "spec"}))
+    rest = in_order(fields_of_new(shape, {name: value for name, value in obj.items() if name != "spec"}))
     return dict(sorted({**rest, **known}.items()))
 
 
 def create_entries(shape: Shape, obj: Object, writer: WriteContext) -> list[Object]:
-    """The entries of a new object."""
+    """Returns the managedFields entries of a new object."""
     fields = _strip(writer.reached(_fields_of(shape, obj)))
     if not fields:
         return []
     return [_entry(writer.manager(UPDATE), Owned(fields, writer.now, writer.api_version))]
 
 
-def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext, said: Any = None) -> list[Object]:
-    """The entries after an update. said: the managedFields in the request.
+def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext, requested: Any = None) -> list[Object]:
+    """Returns the managedFields entries after an update. `requested` is the managedFields in the request.
 
     An object without entries gets none by updates, only by its first Apply.
     """
     known = (old.get("metadata") or {}).get("managedFields") or []
-    if writer.subresource or said is None or said == known:
+    if writer.subresource or requested is None or requested == known:
         managed = decode_known(known)
-    elif is_reset(said):
+    elif is_reset(requested):
         return []
     else:
         try:
-            managed = decode_managed(said) or decode_known(known)
+            managed = decode_managed(requested) or decode_known(known)
         except (ValueError, AttributeError, TypeError):
             managed = decode_known(known)
     if not managed:
         return []
     before = managed
     managed = _update(shape, old, new, managed, writer)
-    if managed is before and (said is None or said == known):
+    if managed is before and (requested is None or requested == known):
         return list(known)
     return encode_managed(_cap(managed))
 
@@ -246,23 +254,23 @@ def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Wr
     changed, removed = compare(shape, old, new)
     changed, removed = _strip(writer.reached(changed)), _strip(writer.reached(removed))
     if removed:
-        managed = _take(managed, removed)
+        managed = _disown(managed, removed)
     if changed:
         manager = writer.manager(UPDATE)
-        managed = _take(managed, changed, but=manager)
-        mine = managed.get(manager)
-        fields = changed if mine is None else union(mine.fields, changed)
-        if mine is None or fields is not mine.fields:  # it has new fields
+        managed = _disown(managed, changed, keep=manager)
+        previous = managed.get(manager)
+        fields = changed if previous is None else union(previous.fields, changed)
+        if previous is None or fields is not previous.fields:  # it has new fields
             fields = in_order(fields)
         managed[manager] = Owned(fields, writer.now, writer.api_version)
     return managed
 
 
-def _take(managed: Managed, fields: Node, but: Manager | None = None) -> Managed:
+def _disown(managed: Managed, fields: Node, keep: Manager | None = None) -> Managed:
     """Removes fields from all managers but one, and the entries of managers without fields."""
     left: Managed = {}
     for manager, owned in managed.items():
-        rest = owned.fields if manager == but else difference(owned.fields, fields)
+        rest = owned.fields if manager == keep else difference(owned.fields, fields)
         if rest:
             left[manager] = owned if rest is owned.fields else Owned(rest, owned.time, owned.api_version)
     return left
@@ -302,12 +310,13 @@ def _cap(managed: Managed) -> Managed:
 def apply_configuration(
     shape: Shape, live: Object, config: Object, writer: WriteContext, *, force: bool = False
 ) -> tuple[Object, list[Object]]:
-    """Returns the merged object and its entries. live: the stored object, or {}.
+    """Applies a configuration to `live`, the stored object or {}. Returns the merged object and its entries.
 
-    Raises Conflict with a cause for each field of other managers, BadRequest, or 500 for a configuration with wrong types.
+    Raises Conflict with a cause for each field of other managers, BadRequest, or 500 for a configuration with invalid
+    types.
     """
-    said = (config.get("metadata") or {}).get("managedFields")
-    if said is not None:
+    requested = (config.get("metadata") or {}).get("managedFields")
+    if requested is not None:
         raise bad_request("metadata.managedFields must be nil")
     problems = find_problems(shape, config)
     if problems:
@@ -344,16 +353,16 @@ def _apply(
     last = managed.get(manager)
     merged = merge(shape, live, config)
     named = fields_of(shape, config)
-    claims = dict(managed)
+    owners = dict(managed)
     fields = in_order(_strip(writer.reached(named)))
-    claims[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
+    owners[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
     if last is not None and difference(last.fields, named):  # some fields are no longer in the configuration
         held = named
-        for owned in claims.values():
+        for owned in owners.values():
             held = union(held, owned.fields)
         merged = prune(shape, merged, last.fields, held)
     changed, removed = compare(shape, live, merged)
-    changes_it = bool(changed or removed)
+    has_changes = bool(changed or removed)
     changed, removed = writer.reached(changed), writer.reached(removed)
     conflicts = {
         other: overlap
@@ -362,8 +371,8 @@ def _apply(
     }
     if conflicts and not force:
         raise _ConflictsError(conflicts)
-    left = _take(claims, union(changed, removed), but=manager)
-    if manager in left and changes_it:
+    left = _disown(owners, union(changed, removed), keep=manager)
+    if manager in left and has_changes:
         left[manager] = left[manager]._replace(time=writer.now)
     return merged, left
 
@@ -397,25 +406,25 @@ class _ConflictsError(Exception):
     def status(self) -> StatusError:
         found = [
             (manager, path)
-            for manager, fields in sorted(self.fields.items(), key=lambda item: shown_manager(item[0]))
+            for manager, fields in sorted(self.fields.items(), key=lambda item: format_manager(item[0]))
             for path in paths(fields)
         ]
         causes = [
-            {"reason": "FieldManagerConflict", "message": f"conflict with {shown_manager(manager)}", "field": path}
+            {"reason": "FieldManagerConflict", "message": f"conflict with {format_manager(manager)}", "field": path}
             for manager, path in found
         ]
         if len(found) == 1:
-            text = f"Apply failed with 1 conflict: conflict with {shown_manager(found[0][0])}: {found[0][1]}"
+            text = f"Apply failed with 1 conflict: conflict with {format_manager(found[0][0])}: {found[0][1]}"
         else:
             lines: list[str] = []
             for manager in dict.fromkeys(manager for manager, _ in found):
-                lines.append(f"conflicts with {shown_manager(manager)}:")
+                lines.append(f"conflicts with {format_manager(manager)}:")
                 lines += [f"- {path}" for other, path in found if other == manager]
             text = f"Apply failed with {len(found)} conflicts: " + "\n".join(lines)
         return StatusError(409, "Conflict", text, {"causes": causes})
 
 
-def shown_manager(manager: Manager) -> str:
+def format_manager(manager: Manager) -> str:
     text = f'"{manager.name}"'
     if manager.subresource:
         text += f' with subresource "{manager.subresource}"'
@@ -428,7 +437,7 @@ LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 def allowed_by_last_applied(shape: Shape, live: Object, writer: WriteContext) -> Node | None:
-    """The unchanged fields of kubectl's annotation last-applied-configuration; None without a valid annotation."""
+    """Returns the unchanged fields of kubectl's last-applied-configuration, or None without a valid annotation."""
     text = ((live.get("metadata") or {}).get("annotations") or {}).get(LAST_APPLIED)
     if not text or not isinstance(text, str):
         return None

@@ -1,6 +1,6 @@
 """Validates names, labels and keys, and generates names.
 
-Each `check_*` function returns the errors of a value, with Kubernetes' messages (apimachinery util/validation).
+Each `check_*` function returns the errors of a value, with Kubernetes' messages.
 
 Upstream: apimachinery/pkg/util/validation, apiserver/pkg/storage/names.
 """
@@ -31,7 +31,10 @@ _ENV_NAME = re.compile(r"[ -<>-~]+")
 
 
 def generate_name(base: str, choose: Callable[[str], str]) -> str:
-    """The first 58 characters of `base` and five random ones. choose: picks a character, such as `random.Random(seed).choice`."""
+    """Returns the first 58 characters of `base` plus five random ones.
+
+    `choose` picks a character; an example is `random.Random(seed).choice`.
+    """
     return base[:MAX_GENERATED_BASE] + "".join(choose(NAME_ALPHABET) for _ in range(RANDOM_CHARS))
 
 
@@ -40,7 +43,7 @@ def _too_long(limit: int, unit: str = "characters") -> str:
 
 
 def _rule(pattern: re.Pattern[str], examples: str, text: str) -> str:
-    """The error for a value that does not match a pattern. examples: separated by spaces."""
+    """Returns the error for a value that does not match a pattern. `examples` are separated by spaces."""
     shown = ",  or ".join(f"'{example}'" for example in examples.split())
     return f"{text} (e.g. {shown}, regex used for validation is '{pattern.pattern}')"
 
@@ -86,7 +89,7 @@ def _problems(value: str, limit: int, pattern: re.Pattern[str], rule: str, unit:
 
 
 def check_dns1123_label(value: str) -> list[str]:
-    """Names of namespaces, containers, volumes."""
+    """Validates an RFC 1123 label, such as the name of a namespace, container or pod volume."""
     if len(value) <= MAX_LABEL and _DNS1123_LABEL.fullmatch(value):
         return []
     rule = "must not contain dots" if _DNS1123_SUBDOMAIN.fullmatch(value) else _LABEL_RULE
@@ -94,7 +97,7 @@ def check_dns1123_label(value: str) -> list[str]:
 
 
 def check_dns1123_subdomain(value: str) -> list[str]:
-    """Names of most objects."""
+    """Validates an RFC 1123 subdomain, the name format of most kinds."""
     if len(value) <= MAX_SUBDOMAIN and _DNS1123_SUBDOMAIN.fullmatch(value):
         return []
     return _problems(value, MAX_SUBDOMAIN, _DNS1123_SUBDOMAIN, _SUBDOMAIN_RULE)
@@ -106,7 +109,7 @@ def check_long_name(value: str) -> list[str]:
 
 
 def check_dns_search(value: str) -> list[str]:
-    """Search domains, which may have underscores, as in SRV records."""
+    """Validates a DNS search domain, which may have underscores, as in SRV records."""
     return _problems(value, MAX_SUBDOMAIN, _DNS_SEARCH, _DNS_SEARCH_RULE)
 
 
@@ -114,7 +117,7 @@ def check_dns1035_label(value: str) -> list[str]:
     return _problems(value, MAX_LABEL, _DNS1035_LABEL, _DNS1035_RULE)
 
 
-_QUALIFIED_WHOLE = re.compile(f"(?:({_DNS1123_SUBDOMAIN.pattern})/)?({_QUALIFIED.pattern})")
+_QUALIFIED_WITH_PREFIX = re.compile(f"(?:({_DNS1123_SUBDOMAIN.pattern})/)?({_QUALIFIED.pattern})")
 _CACHED_CHARS = MAX_SUBDOMAIN + 1 + MAX_LABEL
 
 
@@ -122,11 +125,11 @@ _CACHED_CHARS = MAX_SUBDOMAIN + 1 + MAX_LABEL
 def _is_qualified(value: str) -> bool:
     """Whether the value is a qualified name. It is cached, because many objects have the same keys."""
     prefix, _, name = value.rpartition("/")
-    return bool(_QUALIFIED_WHOLE.fullmatch(value)) and len(prefix) <= MAX_SUBDOMAIN and len(name) <= MAX_LABEL
+    return bool(_QUALIFIED_WITH_PREFIX.fullmatch(value)) and len(prefix) <= MAX_SUBDOMAIN and len(name) <= MAX_LABEL
 
 
 def check_qualified_name(value: str) -> list[str]:
-    """Label and annotation keys, taint keys, finalizers: "name" or "prefix/name"."""
+    """Validates a label key, annotation key, taint key or finalizer: "name" or "prefix/name"."""
     if len(value) <= _CACHED_CHARS and _is_qualified(value):
         return []
     prefix, slash, name = value.rpartition("/")
@@ -155,7 +158,7 @@ def check_label_value(value: str) -> list[str]:
 
 
 def check_config_key(value: str) -> list[str]:
-    """Keys of the data in ConfigMaps and Secrets, which become file names."""
+    """Validates a data key of a ConfigMap or Secret, which becomes a file name."""
     problems = _problems(value, MAX_SUBDOMAIN, _CONFIG_KEY, _CONFIG_KEY_RULE)
     if value == ".":
         problems.append("must not be '.'")
@@ -167,14 +170,14 @@ def check_config_key(value: str) -> list[str]:
 
 
 def check_env_name(value: str) -> list[str]:
-    """Names of environment variables: printable ASCII without '='."""
+    """Validates the name of an environment variable: printable ASCII without '='."""
     if _ENV_NAME.fullmatch(value):
         return []
     return ["a valid environment variable name must consist only of printable ASCII characters other than '='"]
 
 
 def check_port_name(value: str) -> list[str]:
-    """IANA service names (RFC 6335), for names of container ports."""
+    """Validates the name of a container port: an IANA service name (RFC 6335)."""
     problems = ["must be no more than 15 characters"] if len(value) > 15 else []
     if not _PORT_NAME.fullmatch(value):
         problems.append("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)")
@@ -187,8 +190,9 @@ def check_port_name(value: str) -> list[str]:
     return problems
 
 
-_WHOLE, _PART = r"(0|[1-9]\d{0,18})", r"(?:0|[1-9]\d*|\d*[A-Za-z-][0-9A-Za-z-]*)"
+_NUMBER, _IDENTIFIER = r"(0|[1-9]\d{0,18})", r"(?:0|[1-9]\d*|\d*[A-Za-z-][0-9A-Za-z-]*)"
 SEMVER = re.compile(
-    rf"{_WHOLE}\.{_WHOLE}\.{_WHOLE}(?:-({_PART}(?:\.{_PART})*))?(?:\+[0-9A-Za-z-]+(?:\.[0-9A-Za-z-]+)*)?", re.ASCII
+    rf"{_NUMBER}\.{_NUMBER}\.{_NUMBER}(?:-({_IDENTIFIER}(?:\.{_IDENTIFIER})*))?(?:\+[0-9A-Za-z-]+(?:\.[0-9A-Za-z-]+)*)?",
+    re.ASCII,
 )
 """A semantic version (semver.org 2.0.0). Groups: the three numbers, and the pre-release identifiers."""

@@ -35,11 +35,11 @@ def join_api_version(group: str, version: str) -> str:
 
 def parse_path(text: str) -> Path:
     """Splits ".spec.replicas" or "spec.replicas" into ("spec", "replicas")."""
-    return tuple(part for part in text.split(".") if part)
+    return tuple(step for step in text.split(".") if step)
 
 
 def find_field(obj: Any, path: str | Path, default: Any = None) -> Any:
-    """The value at `path`, or `default` if a step is missing, null or not a map."""
+    """Returns the value at `path`, or `default` if a step is missing, null or not a map."""
     for step in parse_path(path) if isinstance(path, str) else path:
         if not isinstance(obj, dict):
             return default
@@ -50,7 +50,7 @@ def find_field(obj: Any, path: str | Path, default: Any = None) -> Any:
 
 
 def find_condition(obj: Object, type: str) -> Object | None:
-    """The condition of this type in the object's status, not a copy; or None."""
+    """Returns the condition of this type in the object's status (not a copy), or None."""
     for condition in (obj.get("status") or {}).get("conditions") or ():
         if condition.get("type") == type:
             return condition
@@ -65,9 +65,11 @@ def is_condition_true(obj: Object, type: str) -> bool:
 def set_condition(status: Object, condition: Object, now: str, *stamps: str) -> bool:
     """Sets or adds a condition in a status, in place. Returns False, and changes nothing, if it is already set.
 
-    condition  all fields but the times
-    now        becomes lastTransitionTime if the condition's status has changed
-    stamps     other fields with the time of this change, such as "lastUpdateTime"
+    Args:
+        status: The status to change.
+        condition: All fields of the condition except the timestamps.
+        now: The current time. It becomes lastTransitionTime if the condition's status has changed.
+        *stamps: Other fields that get the time of this change, such as "lastUpdateTime".
     """
     conditions = list(status.get("conditions") or ())
     old = find_condition({"status": status}, condition["type"]) or {}

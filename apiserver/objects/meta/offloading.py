@@ -15,18 +15,18 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 LARGE_BYTES = 64 * 1024
-"""JSON of this size is decoded and checked in a few milliseconds."""
+"""The size up to which JSON is decoded and validated in a few milliseconds."""
 
 _threads = TransientThreadPool(2, "large-object")
 
 
 def yaml_weight(body: bytes) -> int:
-    """The number of bytes of JSON that take as long to parse as this YAML."""
+    """Returns the number of bytes of JSON that take as long to parse as this YAML."""
     return 8 * len(body)
 
 
 async def offload(size_bytes: int, function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
-    """Calls the function; in a thread if size_bytes is more than LARGE_BYTES."""
+    """Calls the function, in a thread if `size_bytes` exceeds LARGE_BYTES."""
     if size_bytes <= LARGE_BYTES:
         return function(*arguments, **named)
     return await _threads.run(lambda: function(*arguments, **named))

@@ -1,4 +1,7 @@
-"""Merges fields into an object like server-side apply, but without owners, for mutating admission policies."""
+"""Merges fields into an object like server-side apply, but without owners, for mutating admission policies.
+
+Upstream: apiserver/pkg/admission/plugin/policy/mutating/patch/smd.go.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,6 @@ def overlay(shape: Shape, obj: dict[str, Any], fields: dict[str, Any]) -> dict[s
     """Returns the object with these fields. The result may share values with both arguments.
 
     Raises ValueError for unknown fields, and for atomic lists, maps and structs, which would be replaced completely.
-    Upstream: admission/plugin/policy/mutating/patch/smd.go.
     """
     problems = find_problems(shape, fields)
     if problems:

@@ -5,9 +5,11 @@ Both functions return a new object, which may share values with the old one, and
 A JSON Patch is atomic. A body that is not a patch raises BadRequest. A patch that cannot be applied,
 because a path is missing or a test fails, raises PatchError.
 
-As in kube-apiserver (evanphx/json-patch, version 4), JSON Patch differs from the RFC: a missing key of an object is equal to
+As in kube-apiserver, JSON Patch differs from the RFC: a missing key of an object is equal to
 null, so `replace` can add it and `test` can check that it is missing; an operation without `value` has the value null; negative
 indexes count from the end of the list.
+
+Upstream: gopkg.in/evanphx/json-patch.v4.
 """
 
 from __future__ import annotations
@@ -69,7 +71,7 @@ def _not_operations(value: Any, wanted: str) -> StatusError:
 
 
 def _apply(document: Any, operation: dict[str, Any], budget: list[int]) -> Any:
-    """Returns the changed document. budget: the bytes that `copy` operations may still copy."""
+    """Applies one operation and returns the document. `budget` holds the bytes that `copy` may still copy."""
     op, value = operation.get("op"), deep_copy(operation.get("value"))
     path = operation.get("path", "")
     if path == "" and op in ("replace", "test"):
@@ -102,7 +104,7 @@ def _apply(document: Any, operation: dict[str, Any], budget: list[int]) -> Any:
 
 
 def _find(document: Any, pointer: str) -> tuple[Any, str]:
-    """The object or list that a JSON pointer (RFC 6901) leads to, and the key in it. Ignores all before the first slash."""
+    """Resolves a JSON pointer (RFC 6901) to an object or list and a key in it. Ignores all before the first slash."""
     _, *steps = pointer.split("/")
     if not steps:
         raise _OperationError
@@ -115,7 +117,7 @@ def _find(document: Any, pointer: str) -> tuple[Any, str]:
 
 
 def _index(step: str, size: int) -> int:
-    """An index below `size`; negative ones count from the end."""
+    """Parses an index below `size`. A negative index counts from the end."""
     index = int(step) if _INDEX.fullmatch(step) else size
     if not -size <= index < size:
         raise _OperationError
@@ -123,7 +125,7 @@ def _index(step: str, size: int) -> int:
 
 
 def _get(parent: Any, key: str) -> Any:
-    """The value of a key, None if an object does not have it."""
+    """Returns the value of a key, or None if an object does not have it."""
     if isinstance(parent, dict):
         return parent.get(key)
     if not isinstance(parent, list):
@@ -145,5 +147,5 @@ def _remove(parent: Any, key: str) -> None:
 
 
 def _equal(left: Any, right: Any) -> bool:
-    """Equality of the JSON encodings: neither true nor 1.0 equals 1."""
+    """Compares the JSON encodings, so neither true nor 1.0 equals 1."""
     return sorted_json(left) == sorted_json(right)

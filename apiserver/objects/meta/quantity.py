@@ -3,11 +3,11 @@
 A quantity is a number with a suffix. There are three families of suffixes (upstream: formats): decimal (n u m k M G T P
 E), binary (Ki Mi Gi Ti Pi Ei) and exponents (e3). Quantities are stored in canonical form ("1000m" becomes "1"), which
 has the largest suffix of its family that leaves no fraction. Binary quantities below 1024 or with a fraction become
-decimal. Strings in which Kubernetes sees nothing to shorten are kept, such as "012", "+5" and "1e03".
+decimal. Strings that Kubernetes does not shorten are kept, such as "012", "+5" and "1e03".
 
 Values are rounded away from zero to billionths, and are at most 2^63-1.
 
-Upstream: apimachinery api/resource/quantity.go.
+Upstream: apimachinery pkg/api/resource/quantity.go.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ import re
 from decimal import ROUND_CEILING, ROUND_UP, Context, Decimal
 from functools import lru_cache
 
-FORMAT_TEXT = "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
-SUFFIX_TEXT = "unable to parse quantity's suffix"
-NUMERIC_TEXT = "unable to parse numeric part of quantity"
+FORMAT_ERROR = "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
+SUFFIX_ERROR = "unable to parse quantity's suffix"
+NUMERIC_ERROR = "unable to parse numeric part of quantity"
 
 DECIMAL_SI = "DecimalSI"
 BINARY_SI = "BinarySI"
 DECIMAL_EXPONENT = "DecimalExponent"
 
 _SHAPE = re.compile(r"([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)")
-_PARTS = re.compile(r"[+-]?0*([0-9]*)(?:\.([0-9]*))?(.*)")
+_COMPONENTS = re.compile(r"[+-]?0*([0-9]*)(?:\.([0-9]*))?(.*)")
 _EXPONENT = re.compile(r"[eE]([-+]?[0-9]+)")
 _DECIMAL_SUFFIXES = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
 _BINARY_SUFFIXES = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
@@ -34,7 +34,7 @@ _DECIMAL_BY_POWER = {power: suffix for suffix, power in _DECIMAL_SUFFIXES.items(
 _MAX = Decimal(2**63 - 1)
 _NANO = Decimal("1e-9")
 _EXACT = Context(prec=200)
-_MAX_TEXT_CHARS = 128  # limits the time for parsing
+_MAX_CHARS = 128  # limits the time for parsing
 _MAX_EXPONENT = 64
 
 Quantity = str | int | float
@@ -42,26 +42,26 @@ Quantity = str | int | float
 
 @lru_cache(maxsize=4096, typed=True)
 def parse_quantity(text: Quantity) -> Decimal:
-    """The exact value. Raises ValueError with Kubernetes' message."""
-    return _parse(text if isinstance(text, str) else _number_text(text))[0]
+    """Returns the exact value of a quantity. Raises ValueError with Kubernetes' message."""
+    return _parse(text if isinstance(text, str) else _format_number(text))[0]
 
 
 # Cached, because most objects have the same few quantities, and Decimal is slow.
 @lru_cache(maxsize=4096, typed=True)
 def canonical_quantity(text: Quantity) -> str:
-    """The canonical form of a quantity. Raises ValueError with Kubernetes' message."""
-    text = text if isinstance(text, str) else _number_text(text)
+    """Returns the canonical form of a quantity. Raises ValueError with Kubernetes' message."""
+    text = text if isinstance(text, str) else _format_number(text)
     value, family = _parse(text)
     return text if _is_short(text, family) else format_quantity(value, family)
 
 
 def _is_short(text: str, family: str) -> bool:
     """Whether kube-apiserver keeps a valid quantity as it was written."""
-    parts = _PARTS.fullmatch(text)
-    assert parts is not None
-    digits = parts[1] or "0"
-    fraction = parts[2] or ""
-    suffix = parts[3]
+    match = _COMPONENTS.fullmatch(text)
+    assert match is not None
+    digits = match[1] or "0"
+    fraction = match[2] or ""
+    suffix = match[3]
     if family == BINARY_SI:
         bits = _BINARY_SUFFIXES[suffix]
         return not fraction and len(digits) + bits * 3 // 10 <= 14 and int(digits) % 8 != 0
@@ -73,18 +73,18 @@ def _is_short(text: str, family: str) -> bool:
 
 @lru_cache(maxsize=4096, typed=True)
 def milli_value(text: Quantity) -> int:
-    """The value in thousandths, rounded up: the scheduler's unit of CPU."""
+    """Returns the value in thousandths, rounded up: the scheduler's unit of CPU."""
     return int((parse_quantity(text) * 1000).to_integral_value(ROUND_CEILING, context=_EXACT))
 
 
 @lru_cache(maxsize=4096, typed=True)
 def int_value(text: Quantity) -> int:
-    """The value as a whole number, rounded up: bytes of memory, a number of pods."""
+    """Returns the value as an integer, rounded up, such as bytes of memory or a number of pods."""
     return int(parse_quantity(text).to_integral_value(ROUND_CEILING, context=_EXACT))
 
 
 def format_quantity(value: Decimal | int, family: str = DECIMAL_SI) -> str:
-    """The canonical form of a value in a family of suffixes."""
+    """Formats a value in canonical form, in a family of suffixes."""
     value = _bounded(Decimal(value))
     if not value:
         return "0"
@@ -98,28 +98,28 @@ def format_quantity(value: Decimal | int, family: str = DECIMAL_SI) -> str:
 
 
 def quantity_family(text: Quantity) -> str:
-    """The family of suffixes that a quantity is written in. Raises ValueError with Kubernetes' message."""
-    return _parse(text if isinstance(text, str) else _number_text(text))[1]
+    """Returns the family of suffixes that a quantity is written in. Raises ValueError with Kubernetes' message."""
+    return _parse(text if isinstance(text, str) else _format_number(text))[1]
 
 
-def sum_quantities(*texts: Quantity) -> str:
-    """The canonical form of a sum, in the family of the first quantity that is not 0."""
-    family = next((quantity_family(text) for text in texts if parse_quantity(text)), DECIMAL_SI)
-    return format_quantity(sum((parse_quantity(text) for text in texts), Decimal(0)), family)
+def sum_quantities(*quantities: Quantity) -> str:
+    """Returns the canonical form of a sum, in the family of the first quantity that is not 0."""
+    family = next((quantity_family(text) for text in quantities if parse_quantity(text)), DECIMAL_SI)
+    return format_quantity(sum((parse_quantity(text) for text in quantities), Decimal(0)), family)
 
 
-def _number_text(number: int | float) -> str:
+def _format_number(number: int | float) -> str:
     return str(number) if isinstance(number, int) else format(Decimal(repr(number)), "f")
 
 
 @lru_cache(maxsize=4096)
 def _parse(text: str) -> tuple[Decimal, str]:
-    match = _SHAPE.fullmatch(text) if len(text) <= _MAX_TEXT_CHARS else None
+    match = _SHAPE.fullmatch(text) if len(text) <= _MAX_CHARS else None
     if match is None:
-        raise ValueError(FORMAT_TEXT)
+        raise ValueError(FORMAT_ERROR)
     number, suffix = match.groups()
     if number.count(".") > 1 or not any(char.isdigit() for char in number):
-        raise ValueError(NUMERIC_TEXT)
+        raise ValueError(NUMERIC_ERROR)
     value = Decimal(number)
     if suffix in _DECIMAL_SUFFIXES:
         return _bounded(value.scaleb(_DECIMAL_SUFFIXES[suffix], context=_EXACT)), DECIMAL_SI
@@ -127,19 +127,19 @@ def _parse(text: str) -> tuple[Decimal, str]:
         return _bounded(_EXACT.multiply(value, Decimal(1 << _BINARY_SUFFIXES[suffix]))), BINARY_SI
     exponent = _EXPONENT.fullmatch(suffix)
     if exponent is None:
-        raise ValueError(SUFFIX_TEXT)
+        raise ValueError(SUFFIX_ERROR)
     power = max(-_MAX_EXPONENT, min(_MAX_EXPONENT, int(exponent[1])))
     return _bounded(value.scaleb(power, context=_EXACT)), DECIMAL_EXPONENT
 
 
 def _bounded(value: Decimal) -> Decimal:
-    """Capped at 2^63-1, and rounded away from zero to whole billionths."""
+    """Caps a value at 2^63-1, and rounds it away from zero to billionths."""
     value = max(-_MAX, min(_MAX, value))
     return value if value.as_tuple().exponent >= -9 else value.quantize(_NANO, ROUND_UP, context=_EXACT)  # type: ignore[operator]
 
 
 def _decimal_power(value: Decimal) -> int:
-    """The largest power in -9, -6 … 18 that leaves no fraction."""
+    """Returns the largest power in -9, -6 … 18 that leaves no fraction."""
     power = 18
     while power > -9 and value.scaleb(-power, context=_EXACT) % 1:
         power -= 3

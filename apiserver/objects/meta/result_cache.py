@@ -17,31 +17,31 @@ MAX_BYTES = 8192
 
 
 class ResultCache(Generic[T]):
-    """Results by key. The cache is cleared when it is full."""
+    """A bounded cache of results, keyed by JSON value. It is cleared when it is full."""
 
-    __slots__ = ("_found",)
+    __slots__ = ("_results",)
 
     def __init__(self) -> None:
-        self._found: dict[tuple[Hashable, bytes], T] = {}
+        self._results: dict[tuple[Hashable, bytes], T] = {}
 
     def __len__(self) -> int:
-        return len(self._found)
+        return len(self._results)
 
     def key_of(self, scope: Hashable, value: Any) -> tuple[Hashable, bytes] | None:
-        """The key for a value; None if it cannot be cached. scope: distinguishes different results for the same value."""
+        """Returns the cache key, or None if the value cannot be cached. `scope` separates results for the same value."""
         try:
-            text = orjson.dumps(value)
+            encoded = orjson.dumps(value)
         except TypeError:  # a number or depth that orjson does not support
             return None
-        return (scope, text) if len(text) <= MAX_BYTES else None
+        return (scope, encoded) if len(encoded) <= MAX_BYTES else None
 
     def find(self, key: tuple[Hashable, bytes] | None) -> T | None:
-        return None if key is None else self._found.get(key)
+        return None if key is None else self._results.get(key)
 
-    def keep(self, key: tuple[Hashable, bytes] | None, found: T) -> T:
+    def keep(self, key: tuple[Hashable, bytes] | None, result: T) -> T:
         if key is not None:
-            if len(self._found) >= MAX_ENTRIES:
-                self._found.clear()
-            scope, text = key
-            self._found[scope, trim(text)] = found
-        return found
+            if len(self._results) >= MAX_ENTRIES:
+                self._results.clear()
+            scope, encoded = key
+            self._results[scope, trim(encoded)] = result
+        return result

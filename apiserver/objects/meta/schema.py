@@ -1,6 +1,6 @@
 """The schemas of API types: their fields, patch strategies and list types.
 
-Types are built lazily from a compact table. The table:
+Types are built lazily from a compact table of this form:
 
     {"core.v1.PodSpec": {
         "f": {"nodeName": "string",                               a field and its type
@@ -18,6 +18,8 @@ strategy, k = patch merge key, l = list or map type (atomic, set, map), m = list
 d = the default of a field that is such a key.
 
 `typed` uses these types to decode objects, `strategic` and `shape` to merge them.
+
+Upstream: the Go types of k8s.io/api, with their struct tags and markers.
 """
 
 from __future__ import annotations
@@ -57,11 +59,14 @@ _GO_NAMES = {
 
 
 class Type:
-    """The type of a value. kind: one of the constants above; name: as in the table.
+    """The type of a value.
 
-    fields: of a struct; item: the type of the items of a list or map.
-    A struct with an item may have fields of any other name, too.
-    decode: replaces `decode_typed` for custom resources, whose schemas have more rules than types.
+    Attributes:
+        kind: One of the constants STRUCT, LIST, MAP and PRIMITIVES.
+        name: The type's name in the table.
+        fields: The fields of a struct.
+        item: The item type of a list or map. A struct with an item type may also have fields of any other name.
+        decode: A replacement of `decode_typed` for custom resources, whose schemas have more rules than types.
     """
 
     __slots__ = (
@@ -79,7 +84,7 @@ class Type:
         self.drops_zero: frozenset[str] = frozenset()  # fields that are omitted if they are "", 0 or false
         self.present: frozenset[str] = frozenset()  # fields that are always present
         self.is_atomic = False
-        self.list_type = ""  # only of a list in a list; otherwise the Field has it
+        self.list_type = ""  # only for a nested list; otherwise the Field has it
         self.list_map_keys: tuple[str, ...] = ()
         self.decode: Callable[[dict[str, Any]], list[str]] | None = None
 
@@ -103,7 +108,7 @@ class Field:
         self.list_type: str = options.get("l", "")
         self.list_map_keys: tuple[str, ...] = tuple(options.get("m", ()))
         self.default: Any = options.get("d")
-        self.go_name = ""  # of its type, if that has a name of its own
+        self.go_name = ""  # the Go name of its type, if that is a named type
         self.embedded: tuple[str, ...] = ()  # the embedded structs in which Go has the field
 
     def __repr__(self) -> str:
@@ -111,14 +116,14 @@ class Field:
 
 
 class Types:
-    """The types of a table."""
+    """A registry of the types of a table, which builds them lazily."""
 
     def __init__(self, table: Mapping[str, Mapping[str, Any]]) -> None:
         self._table = table
         self._types: dict[str, Type] = {}
 
     def get(self, name: str) -> Type:
-        """The type with this name. Raises KeyError."""
+        """Returns the type with this name. Raises KeyError."""
         found = self._types.get(name)
         if found is not None:
             return found
@@ -141,11 +146,11 @@ class Types:
 
     def _resolve(self, name: str) -> Type:
         entry = self._table[name]
-        # Stored before its fields are built, which may refer to it.
+        # The type is cached before its fields are built, because they may refer to it.
         made = self._types[name] = Type(STRUCT, name, ".".join(name.split(".")[-2:]))
         for field, written in entry.get("f", {}).items():
-            text, options = (written, {}) if isinstance(written, str) else written
-            made.fields[field] = Field(field, self.get(text), options)
+            type_name, options = (written, {}) if isinstance(written, str) else written
+            made.fields[field] = Field(field, self.get(type_name), options)
         for field, go_name in entry.get("g", {}).items():
             made.fields[field].go_name = go_name
         for field, structs in entry.get("e", {}).items():

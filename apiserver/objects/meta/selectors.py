@@ -4,8 +4,8 @@
     fieldSelector=status.phase!=Failed,spec.nodeName=  parse_field_selector
     {"matchLabels": {...}, "matchExpressions": [...]}  label_selector_of
 
-Parsed selectors are hashable, so that watches with equal selectors can share work. Errors are BadRequest, with the messages of
-apimachinery's packages labels and fields.
+Parsed selectors are hashable, so that watches with equal selectors can share work. Errors are BadRequest, with
+upstream's messages.
 
 Upstream: apimachinery/pkg/labels and apimachinery/pkg/fields.
 """
@@ -33,20 +33,20 @@ MANY_VALUES = 20
 
 _TOKEN = re.compile(r"\s*(?:(==|!=|[=!<>(),])|([^\s=!<>(),]+))")
 _INTEGER = re.compile(r"[+-]?0*[0-9]{1,19}")
-_OPERATORS_TEXT = "in, notin, =, ==, !=, gt, lt"
-_TEXT_OPERATORS = {"=": IN, "==": IN, "!=": NOT_IN, "in": IN, "notin": NOT_IN, ">": GREATER_THAN, "<": LESS_THAN}
+_EXPECTED_OPERATORS = "in, notin, =, ==, !=, gt, lt"
+_STRING_OPERATORS = {"=": IN, "==": IN, "!=": NOT_IN, "in": IN, "notin": NOT_IN, ">": GREATER_THAN, "<": LESS_THAN}
 _OBJECT_OPERATORS = (IN, NOT_IN, EXISTS, DOES_NOT_EXIST)
 
 
 class Requirement(NamedTuple):
-    """A condition on one label. values: sorted; empty for Exists and DoesNotExist."""
+    """A condition on one label. `values` is sorted, and empty for Exists and DoesNotExist."""
 
     key: str
     operator: str
     values: tuple[str, ...]
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """A missing label matches NotIn and DoesNotExist. Only integers match Gt and Lt."""
+        """Whether the labels match. A missing label matches NotIn and DoesNotExist. Only integers match Gt and Lt."""
         value = labels.get(self.key)
         operator = self.operator
         if operator == IN:
@@ -76,7 +76,7 @@ class Requirement(NamedTuple):
 
 
 class LabelSelector(NamedTuple):
-    """Matches if all requirements match, unless it `is_nothing`."""
+    """A parsed label selector. It matches if all requirements match, and never if `is_nothing` is set."""
 
     requirements: tuple[Requirement, ...] = ()
     is_nothing: bool = False
@@ -101,29 +101,29 @@ NOTHING = LabelSelector(is_nothing=True)
 
 
 def _is_in(value: str | None, values: tuple[str, ...]) -> bool:
-    """Binary search in the sorted `values`. A selector can have thousands, and is matched with every object."""
+    """Does a binary search in the sorted `values`. A selector can have thousands, and is matched with every object."""
     if value is None or len(values) < MANY_VALUES:
         return value in values
-    place = bisect_left(values, value)
-    return place < len(values) and values[place] == value
+    index = bisect_left(values, value)
+    return index < len(values) and values[index] == value
 
 
 def find_integer(value: str | None) -> int | None:
-    """The number in the value of a label, for Gt and Lt; None if it is not a 64-bit integer in ASCII digits."""
+    """Parses a label value for Gt and Lt. Returns None if it is not a 64-bit integer in ASCII digits."""
     if value is None or not _INTEGER.fullmatch(value):
         return None
     number = int(value)
     return number if -(2**63) <= number < 2**63 else None
 
 
-# Text -----------------------------------------------------------------------------------------------------------------
+# Selector strings -----------------------------------------------------------------------------------------------------
 
 
 class _Tokens:
-    """The tokens of a selector; "" at the end."""
+    """The lexer of a label selector. It returns "" at the end of the input."""
 
     def __init__(self, text: str) -> None:
-        self._words: list[str] = [mark or word for mark, word in _TOKEN.findall(text.rstrip())]
+        self._words: list[str] = [symbol or word for symbol, word in _TOKEN.findall(text.rstrip())]
         self._next = 0
 
     def peek(self) -> str:
@@ -175,9 +175,9 @@ def _parse_requirement(tokens: _Tokens) -> Requirement:
     if tokens.peek() in ("", ","):
         return Requirement(key, EXISTS, ())
     word = tokens.take()
-    operator = _TEXT_OPERATORS.get(word)
+    operator = _STRING_OPERATORS.get(word)
     if operator is None:
-        raise ValueError(f"found '{word}', expected: {_OPERATORS_TEXT}")
+        raise ValueError(f"found '{word}', expected: {_EXPECTED_OPERATORS}")
     values = _parse_set(tokens) if word in ("in", "notin") else [_parse_exact(tokens)]
     if operator in (GREATER_THAN, LESS_THAN) and find_integer(values[0]) is None:
         raise ValueError(f'values[0][{key}]: Invalid value: "{values[0]}": for \'Gt\', \'Lt\' operators, the value '
@@ -239,7 +239,7 @@ def label_selector_of(selector: Mapping[str, Any] | None) -> LabelSelector:
 
 
 def go_label_selector(selector: Mapping[str, Any] | None) -> str:
-    """A LabelSelector object as Kubernetes' events show it."""
+    """Formats a LabelSelector object as Kubernetes' events show it."""
     if selector is None:
         return "nil"
     labels = "".join(f"{name}: {value}," for name, value in sorted((selector.get("matchLabels") or {}).items()))
@@ -257,7 +257,7 @@ def go_label_selector(selector: Mapping[str, Any] | None) -> str:
 
 
 class FieldTerm(NamedTuple):
-    """Matches if the field has this value; if `negated`, any other value."""
+    """A term of a field selector. It matches if the field has this value or, if `negated`, any other value."""
 
     field: str
     negated: bool
@@ -265,7 +265,7 @@ class FieldTerm(NamedTuple):
 
 
 class FieldSelector(NamedTuple):
-    """Matches if all terms match."""
+    """A parsed field selector. It matches if all terms match."""
 
     terms: tuple[FieldTerm, ...] = ()
 
@@ -278,11 +278,11 @@ class FieldSelector(NamedTuple):
         return all((values.get(field, "") == value) is not negated for field, negated, value in self.terms)
 
     def find_exact(self, field: str) -> str | None:
-        """The value that the selector requires for a field, or None."""
+        """Returns the value that the selector requires for a field, or None."""
         return next((term.value for term in self.terms if term.field == field and not term.negated), None)
 
     def bind(self, labels: Mapping[str, Callable[[dict[str, Any]], str]]) -> Callable[[dict[str, Any]], bool]:
-        """Returns a function that tells whether an object matches. labels: reads each supported field. Raises BadRequest."""
+        """Returns a predicate on objects. `labels` has a getter for each supported field. Raises BadRequest."""
         checks = []
         for field, negated, value in self.terms:
             read = labels.get(field)
@@ -299,17 +299,17 @@ def _passes(checks: list[tuple[Callable[[dict[str, Any]], str], bool, str]], obj
     return all((read(obj) == value) is not negated for read, negated, value in checks)
 
 
-_FIELD_PART = re.compile(r"(?:[^,\\]|\\.?)+", re.DOTALL)
+_FIELD_SEGMENT = re.compile(r"(?:[^,\\]|\\.?)+", re.DOTALL)
 _FIELD_TERM = re.compile(r"((?:[^=!\\]|!(?!=)|\\.)*)(!=|==|=)(.*)", re.DOTALL)
 
 
 def parse_field_selector(text: str) -> FieldSelector:
     r"""Parses the query parameter fieldSelector. In values `\`, `,` and `=` are escaped by `\`. Raises BadRequest."""
     terms = []
-    for part in _FIELD_PART.findall(text):
-        match = _FIELD_TERM.fullmatch(part)
+    for segment in _FIELD_SEGMENT.findall(text):
+        match = _FIELD_TERM.fullmatch(segment)
         if match is None:
-            raise bad_request(f"invalid selector: '{text}'; can't understand '{part}'")
+            raise bad_request(f"invalid selector: '{text}'; can't understand '{segment}'")
         field, operator, value = match.groups()
         terms.append(FieldTerm(field.strip(), operator == "!=", _unescape(value)))
         if len(terms) > MAX_REQUIREMENTS:
@@ -322,7 +322,7 @@ def _escape(value: str) -> str:
 
 
 def _unescape(value: str) -> str:
-    """Raises BadRequest for an unknown escape and for `=` without one."""
+    """Unescapes a value. Raises BadRequest for an unknown escape sequence and for an unescaped `=`."""
     if "\\" not in value and "=" not in value:
         return value
     plain = []

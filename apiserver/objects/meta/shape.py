@@ -31,15 +31,19 @@ LEAF, STRUCT, MAP, LIST_MAP, SET, DEDUCED = range(6)
 MAX_LABELS = 4096
 """Maximum number of cached labels of items, for each list."""
 MAX_LABEL_CHARS = 256
-"""Longest value whose label is cached."""
+"""Maximum length of a value whose label is cached."""
 
 
 class Shape:
-    """The shape of a type. kind: one of the above.
+    """The merge schema of a type.
 
-    fields: of a STRUCT; item: the shape of items, and of fields that a STRUCT does not name.
-    steps: the label and the shape of each field.
-    present: the fields that are always present. labels: caches the labels of items, such as `k:{"name":"c"}`.
+    Attributes:
+        kind: LEAF, STRUCT, MAP, LIST_MAP, SET or DEDUCED.
+        fields: The shapes of the fields of a STRUCT.
+        item: The shape of items, and of fields that a STRUCT does not name.
+        steps: The label and the shape of each field.
+        present: The fields that are always present.
+        labels: A cache of the labels of items, such as `k:{"name":"c"}`.
     """
 
     __slots__ = (
@@ -62,21 +66,21 @@ class Shape:
         return f"Shape({self.kind}, {self.name})"
 
     def field(self, name: str) -> Shape:
-        """The shape of a field of a STRUCT, or of a value in a MAP."""
+        """Returns the shape of a field of a STRUCT, or of a value in a MAP."""
         found = self.fields.get(name)
         if found is not None:
             return found
         return self.item if self.item is not None else UNKNOWN
 
     def find_step(self, name: str) -> tuple[str, Shape]:
-        """The label and the shape of a field. Caches them in `steps` if the schema names the field."""
+        """Returns the label and the shape of a field. Caches them in `steps` if the schema names the field."""
         step = f"f:{name}", self.field(name)
         if name in self.fields:
             self.steps[name] = step
         return step
 
     def label_of(self, item: Any) -> str:
-        """The label of an item of a SET or a LIST_MAP."""
+        """Returns the label of an item of a SET or a LIST_MAP."""
         if self.kind == SET:
             known = self.labels.get(item) if type(item) is str else None
             if known is None:
@@ -106,13 +110,13 @@ class Shape:
 
 UNKNOWN = Shape(DEDUCED, Type(RAW, RAW, RAW))
 
-_Known = dict[tuple[Any, ...], tuple[Shape, Type]]
-_shapes: _Known = {}
-"""The shapes of the built-in types, which are never evicted."""
+_ShapeCache = dict[tuple[Any, ...], tuple[Shape, Type]]
+_shapes: _ShapeCache = {}
+"""The cache of the shapes of built-in types, which are never evicted."""
 
 
 def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
-    """The shape of an object's type. is_custom: of a custom resource, whose shape lives as long as the caller keeps it."""
+    """Returns the shape of an object's type. The shape of a custom resource (`is_custom`) is not cached."""
     if not is_custom:
         return _shape(type_, None, _shapes, root=True)
     metadata = type_.fields.get("metadata")
@@ -121,16 +125,19 @@ def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
     return _shape(type_, None, {}, is_custom=True)
 
 
-def _shape(type_: Type, field: Field | None, shapes: _Known, *, is_custom: bool = False, root: bool = False) -> Shape:
-    """Builds the shape of a type. `shapes` has the known shapes besides the built-in ones, and gets the new ones."""
-    said = field if field is not None else type_
-    list_type, keys = said.list_type, said.list_map_keys
+def _shape(
+    type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: bool = False, root: bool = False
+) -> Shape:
+    """Builds the shape of a type. `shapes` caches shapes in addition to the built-in ones, and gets the new ones."""
+    source = field if field is not None else type_
+    list_type, keys = source.list_type, source.list_map_keys
     identity = (id(type_), list_type, keys, is_custom, root)
     known = shapes.get(identity) or _shapes.get(identity)
     if known is not None:
         return known[0]
     shape = Shape(_kind_of(type_, list_type, is_custom), type_)
-    # Stored before its children are built, which may refer to it. The type is stored, too, so that its id remains unique.
+    # The shape is cached before its children are built, because they may refer to it. The type is stored, too, so that
+    # its id remains unique.
     shapes[identity] = shape, type_
     if shape.kind == STRUCT:
         for name, inner in type_.fields.items():
@@ -168,7 +175,7 @@ def _kind_of(type_: Type, list_type: str, is_custom: bool) -> int:
 
 
 def added(shape: Shape, value: Any) -> Node:
-    """The field set of a new value."""
+    """Returns the field set of a new value."""
     kind = shape.kind
     if kind == LEAF or not value:
         return LEAF_NODE
@@ -199,7 +206,7 @@ def _items_added(shape: Shape, items: list[Any]) -> Node:
 
 
 def fields_of_new(shape: Shape, obj: dict[str, Any]) -> Node:
-    """The field set of a new object, without fields that are always present."""
+    """Returns the field set of a new object, without fields that are always present."""
     steps, present = shape.steps, shape.present
     node: Node = {}
     for key, value in obj.items():

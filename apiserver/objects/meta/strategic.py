@@ -8,10 +8,11 @@ Objects are merged and null removes a field, as in RFC 7386. A list is replaced,
     $setElementOrder/<list>: [...]              the order of the patch's items in the result
     $deleteFromPrimitiveList/<list>: [...]      removes these scalars
 
-In a merged list, the items in the patch have the order of the patch. All others keep their order, and their positions relative to
-older items in the patch, so new items come first. The old object is not changed, but the result may share values with it.
+In a merged list, the items in the patch have the order of the patch. All other items keep their order, and their
+positions relative to older items in the patch, so new items come first. The old object is not changed, but the result
+may share values with it.
 
-Upstream: apimachinery util/strategicpatch.
+Upstream: apimachinery pkg/util/strategicpatch.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Any
 import orjson
 
 from apiserver.errors import StatusError, bad_request
-from apiserver.objects.meta.codec import go_text
+from apiserver.objects.meta.codec import go_format
 from apiserver.objects.meta.schema import LIST, MAP, STRUCT, Field, Type
 
 _PATCH = "$patch"
@@ -33,7 +34,7 @@ _DELETE_SCALARS = "$deleteFromPrimitiveList/"
 
 
 def strategic_merge(obj: Mapping[str, Any], patch: Any, schema: Type | None) -> dict[str, Any]:
-    """The patched object. schema: its type; without one, lists are replaced. Raises BadRequest."""
+    """Returns the patched object. `schema` is its type; without one, lists are replaced. Raises BadRequest."""
     if not isinstance(patch, dict):
         raise bad_request("Invalid JSON document: a strategic merge patch must be an object")
     return _merge_map(dict(obj), patch, schema)
@@ -81,11 +82,11 @@ def _directed_map(
 
 
 def _unknown_directive(patch: dict[str, Any]) -> StatusError:
-    return StatusError(500, "", f"unknown patch type: {go_text(patch[_PATCH])} in map: {go_text(patch)}")
+    return StatusError(500, "", f"unknown patch type: {go_format(patch[_PATCH])} in map: {go_format(patch)}")
 
 
 def _lookup(type_: Type | None, key: str) -> tuple[Field | None, Type | None]:
-    """The field of a struct and its type. The field is None for a map, and without a type."""
+    """Returns the field of a struct and its type. The field is None for a map, and without a type."""
     if type_ is None:
         return None, None
     if type_.kind == STRUCT:
@@ -95,7 +96,7 @@ def _lookup(type_: Type | None, key: str) -> tuple[Field | None, Type | None]:
 
 
 def _merge_value(original: Any, patch: Any, owner: Type | None, key: str) -> Any:
-    """Merges a map or a list into the value of a key. owner: the type that has the key."""
+    """Merges a map or a list into the value of a key. `owner` is the type that has the key."""
     field, type_ = _lookup(owner, key)
     if type(patch) is dict:
         if type(original) is not dict or (field is not None and field.patch_strategy == "replace"):
@@ -112,7 +113,7 @@ def _retain_keys(merged: dict[str, Any], patch: dict[str, Any]) -> None:
         return
     if not isinstance(retain, list):
         raise bad_request("invalid patch format of retainKeys")
-    retained = _places(retain)
+    retained = _indexes(retain)
     for key, value in patch.items():
         if key[:1] != "$" and value is not None and key not in retained:
             raise bad_request("invalid patch format of retainKeys")
@@ -124,7 +125,7 @@ def _delete_scalars(merged: dict[str, Any], key: str, values: Any) -> None:
     if not isinstance(values, list):
         raise bad_request("invalid patch format of primitive list")
     if isinstance(merged.get(key), list):
-        deleted = _places(values)
+        deleted = _indexes(values)
         merged[key] = [value for value in merged[key] if _hashable(value) not in deleted]
 
 
@@ -132,30 +133,30 @@ def _delete_scalars(merged: dict[str, Any], key: str, values: Any) -> None:
 
 
 def _hashable(value: Any) -> Hashable:
-    """Equal for equal values. A client can send objects and lists where scalars are expected."""
+    """Returns a hashable key for a value. A client can send objects and lists where scalars are expected."""
     return orjson.dumps(value, option=orjson.OPT_SORT_KEYS) if isinstance(value, dict | list) else value
 
 
-_Places = dict[Hashable, int]
+_Indexes = dict[Hashable, int]
 
 
-def _places(values: Iterable[Any]) -> _Places:
-    """The index of the first of equal values, so that long lists take linear time."""
-    places: _Places = {}
+def _indexes(values: Iterable[Any]) -> _Indexes:
+    """Maps each value to the index of its first occurrence, so that long lists take linear time."""
+    indexes: _Indexes = {}
     for index, value in enumerate(values):
-        places.setdefault(_hashable(value), index)
-    return places
+        indexes.setdefault(_hashable(value), index)
+    return indexes
 
 
 def _merge_list(original: list[Any], patch: list[Any], field: Field) -> list[Any]:
     item = field.type.item
     if item is not None and item.kind == STRUCT:
         return _merge_objects(original, patch, field, item)
-    known, patched = _places(original), _places(patch)
+    known, patched = _indexes(original), _indexes(patch)
     union = original + [patch[index] for value, index in patched.items() if value not in known]
     named = [value for value in union if _hashable(value) in patched]
-    others = [value for value in union if _hashable(value) not in patched]
-    return _order(named, others, patched, known)
+    unpatched = [value for value in union if _hashable(value) not in patched]
+    return _order(named, unpatched, patched, known)
 
 
 def _merge_objects(original: list[Any], patch: list[Any], field: Field, item: Type) -> list[Any]:
@@ -165,7 +166,7 @@ def _merge_objects(original: list[Any], patch: list[Any], field: Field, item: Ty
         raise bad_request(f"{field.name}: a list without a merge key cannot be merged")
     if not all(isinstance(element, dict) for element in patch):
         if original:
-            raise StatusError(500, "", f"list element types are not identical: {go_text([original, patch])}")
+            raise StatusError(500, "", f"list element types are not identical: {go_format([original, patch])}")
         return patch  # the decoder rejects it
     kept, additions = list(original), []
     deleted: set[Any] = set()
@@ -182,43 +183,43 @@ def _merge_objects(original: list[Any], patch: list[Any], field: Field, item: Ty
             raise StatusError(500, "", "merging lists cannot yet be specified in the patch")
         else:
             raise _unknown_directive(element)
-    if replaces or not original:  # also items with equal keys
+    if replaces or not original:  # items with equal keys are kept, too
         return [_merge_map({}, element, item) for element in additions]
-    known = _first_places(original, key)
+    known = _indexes_by_key(original, key)
     if deleted:
         kept = [value for value in kept if value[key] not in deleted]
-    place_of = _first_places(kept, key) if deleted else dict(known)
-    patched: _Places = {}
+    index_of = _indexes_by_key(kept, key) if deleted else dict(known)
+    patched: _Indexes = {}
     for element in additions:
         wanted = _key_of(element, key)
         patched.setdefault(wanted, len(patched))
-        place = place_of.get(wanted)
-        if place is None:
-            place_of[wanted] = len(kept)
+        position = index_of.get(wanted)
+        if position is None:
+            index_of[wanted] = len(kept)
             kept.append(_merge_map({}, element, item))
         else:
-            kept[place] = _merge_map(kept[place], element, item)
+            kept[position] = _merge_map(kept[position], element, item)
     if len(patched) == len(kept) and None not in patched:  # the patch has every item
-        return [kept[place_of[wanted]] for wanted in patched]
+        return [kept[index_of[wanted]] for wanted in patched]
     named: list[Any] = []
-    others: list[Any] = []
+    unpatched: list[Any] = []
     for value in kept:
-        (named if _key_of(value, key) in patched else others).append(value)
-    return _order(named, others, patched, known, key)
+        (named if _key_of(value, key) in patched else unpatched).append(value)
+    return _order(named, unpatched, patched, known, key)
 
 
-def _first_places(items: list[Any], key: str) -> _Places:
-    """The index of the first item with each merge key."""
-    places: _Places = {}
+def _indexes_by_key(items: list[Any], key: str) -> _Indexes:
+    """Maps each merge key to the index of the first item that has it."""
+    indexes: _Indexes = {}
     for index, value in enumerate(items):
-        places.setdefault(_key_of(value, key), index)
-    return places
+        indexes.setdefault(_key_of(value, key), index)
+    return indexes
 
 
 def _key_of(value: Any, key: str) -> Any:
-    """Raises 500, as kube-apiserver does, for an item without the merge key."""
+    """Returns the merge key of an item. Raises 500, as kube-apiserver does, if the item has none."""
     if not isinstance(value, dict) or key not in value:
-        raise StatusError(500, "", f"map: {go_text(value)} does not contain declared merge key: {key}")
+        raise StatusError(500, "", f"map: {go_format(value)} does not contain declared merge key: {key}")
     found = value[key]
     if isinstance(found, dict | list):
         raise bad_request(f"the merge key {key} of an item must be a scalar")
@@ -242,35 +243,35 @@ def _set_order(
         in_patch = [_key_of(value, key) for value in patch.get(name) or () if _PATCH not in value]
     else:
         in_patch = list(patch.get(name) or ())
-    patched, ordered = _places(in_patch), _places(order)
+    patched, ordered = _indexes(in_patch), _indexes(order)
     if [value for value in order if _hashable(value) in patched] != in_patch:
         raise bad_request(f"The order in patch list:\n{in_patch}\n doesn't match {_SET_ORDER}{name} list:\n{order}\n")
     named = [value for value in values if _hashable(_key_of(value, key) if key else value) in ordered]
-    others = [value for value in values if _hashable(_key_of(value, key) if key else value) not in ordered]
-    merged[name] = _order(named, others, ordered, _places(before), key)
+    unpatched = [value for value in values if _hashable(_key_of(value, key) if key else value) not in ordered]
+    merged[name] = _order(named, unpatched, ordered, _indexes(before), key)
 
 
-def _order(named: list[Any], others: list[Any], order: _Places, before: _Places, key: str = "") -> list[Any]:
-    """Merges two lists: `named`, sorted by `order`, and `others`, sorted by `before`.
+def _order(named: list[Any], unpatched: list[Any], order: _Indexes, before: _Indexes, key: str = "") -> list[Any]:
+    """Merges two lists: `named`, sorted by `order`, and `unpatched`, sorted by `before`.
 
-    The next item comes from `others` only if both candidates are in `before`, and this one is earlier there.
+    The next item comes from `unpatched` only if both candidates are in `before`, and this one is earlier there.
     """
 
-    def place(value: Any, where: _Places) -> float:
+    def position(value: Any, where: _Indexes) -> float:
         return where.get(value[key] if key else _hashable(value), inf)  # merge keys are scalars
 
-    named = sorted(named, key=lambda value: place(value, order))
-    if not others:
+    named = sorted(named, key=lambda value: position(value, order))
+    if not unpatched:
         return named
-    others = sorted(others, key=lambda value: place(value, before))
+    unpatched = sorted(unpatched, key=lambda value: position(value, before))
     result: list[Any] = []
     i = j = 0
-    while i < len(others) and j < len(named):
-        left, right = place(others[i], before), place(named[j], before)
+    while i < len(unpatched) and j < len(named):
+        left, right = position(unpatched[i], before), position(named[j], before)
         if left < right < inf:
-            result.append(others[i])
+            result.append(unpatched[i])
             i += 1
         else:
             result.append(named[j])
             j += 1
-    return result + others[i:] + named[j:]
+    return result + unpatched[i:] + named[j:]

@@ -1,4 +1,7 @@
-"""Builds Tables, for `kubectl get`, and PartialObjectMetadata, for clients that only need metadata."""
+"""Builds Tables, for `kubectl get`, and PartialObjectMetadata, for clients that only need metadata.
+
+Upstream: apimachinery pkg/api/meta/table, and pkg/printers/tablegenerator.go.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,12 @@ INCLUDE_OBJECT = "Object"
 
 
 class Column(NamedTuple):
-    """A column. format: "name" for the name of the object; priority: columns with 1 or more are only shown by `-o wide`."""
+    """A column definition of a Table.
+
+    Attributes:
+        format: "name" for the column with the name of the object.
+        priority: With 1 or more, only `-o wide` shows the column.
+    """
 
     name: str
     type: str = "string"
@@ -33,9 +41,16 @@ def build_table(
     include_object: str = INCLUDE_METADATA,
     with_columns: bool = True,
 ) -> dict[str, Any]:
-    """A Table object. metadata: of the list. row: returns the cells of an object; now: seconds since the epoch, for ages.
+    """Builds a Table object.
 
-    with_columns: False for all events of a watch but the first; then columnDefinitions is null.
+    Args:
+        objects: The objects, one for each row.
+        columns: The column definitions.
+        row: A function that returns the cells of an object.
+        now: The current time in seconds since the epoch, for ages.
+        metadata: The metadata of the list.
+        include_object: The value of the query parameter includeObject.
+        with_columns: False makes columnDefinitions null, as in all events of a watch but the first.
     """
     return {
         "kind": "Table",
@@ -55,11 +70,11 @@ def _row(obj: dict[str, Any], cells: list[Any], include_object: str) -> dict[str
 
 
 def partial_object(obj: dict[str, Any]) -> dict[str, Any]:
-    """A PartialObjectMetadata."""
+    """Returns the PartialObjectMetadata of an object."""
     return {"kind": "PartialObjectMetadata", "apiVersion": API_VERSION, "metadata": obj.get("metadata") or {}}
 
 
 def partial_object_list(objects: Iterable[dict[str, Any]], metadata: dict[str, Any]) -> dict[str, Any]:
-    """A PartialObjectMetadataList. metadata: of the list."""
+    """Returns a PartialObjectMetadataList with this list metadata."""
     items = [partial_object(obj) for obj in objects]
     return {"kind": "PartialObjectMetadataList", "apiVersion": API_VERSION, "metadata": metadata, "items": items}

@@ -2,6 +2,8 @@
 
 `metav1.Time` is RFC 3339 in UTC with seconds ("2026-01-02T03:04:05Z"), `metav1.MicroTime` the same with microseconds. In Python,
 a time is a number of seconds since the epoch. A duration is in Go's format: "30s", "1m30s", "500ms".
+
+Upstream: apimachinery pkg/apis/meta/v1 (time.go, micro_time.go) and pkg/util/duration.
 """
 
 from __future__ import annotations
@@ -18,8 +20,8 @@ _CANONICAL_MICROS = re.compile(r"\.\d{6}Z", re.ASCII)
 _MICRO_LAYOUT = "2006-01-02T15:04:05.000000Z07:00"
 
 _UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-_PART = re.compile(r"(\d++(?:\.\d*+)?|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
-_WHOLE = re.compile(f"(?:{_PART.pattern})++", re.ASCII)
+_COMPONENT = re.compile(r"(\d++(?:\.\d*+)?|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_DURATION = re.compile(f"(?:{_COMPONENT.pattern})++", re.ASCII)
 _MAX_DURATION_S = 2**63 / 1e9  # Go counts nanoseconds
 
 _MINUTE = 60
@@ -50,9 +52,9 @@ def format_local_time(seconds: float) -> str:
 
 
 def parse_time(text: str, layout: str = "2006-01-02T15:04:05Z07:00") -> float:
-    """Seconds since the epoch. text: RFC 3339, with any offset and up to nine fractional digits. Raises ValueError.
+    """Parses RFC 3339, with any offset and up to nine fractional digits, into seconds since the epoch.
 
-    layout: the wanted form, for the error.
+    Raises ValueError, whose message names `layout` as the expected format.
     """
     match = _RFC3339.fullmatch(text)
     if match is None:
@@ -75,7 +77,7 @@ def parse_time(text: str, layout: str = "2006-01-02T15:04:05Z07:00") -> float:
 
 @lru_cache(maxsize=4096)
 def canonical_time(text: str) -> str:
-    """A time in the form of metav1.Time. Raises ValueError."""
+    """Converts a timestamp to the canonical form of metav1.Time. Raises ValueError."""
     if len(text) == 20 and text[-1] == "Z" and _RFC3339.fullmatch(text):
         parse_time(text)
         return text
@@ -83,7 +85,7 @@ def canonical_time(text: str) -> str:
 
 
 def canonical_micro_time(text: str) -> str:
-    """A time in the form of metav1.MicroTime. Raises ValueError if it does not have six digits of fraction."""
+    """Converts a timestamp to the canonical form of metav1.MicroTime. Raises ValueError without six fractional digits."""
     if _CANONICAL_MICROS.fullmatch(text, 19):
         try:
             canonical_time(f"{text[:19]}Z")
@@ -100,14 +102,14 @@ def canonical_micro_time(text: str) -> str:
 
 
 def age(timestamp: str | None, now: float) -> str:
-    """The value of kubectl's AGE column; "<unknown>" without a timestamp."""
+    """Returns the value of kubectl's AGE column, or "<unknown>" without a timestamp."""
     if not timestamp:
         return "<unknown>"
     return human_duration(now - parse_time(timestamp))
 
 
 def human_duration(seconds: float) -> str:
-    """A duration as kubectl prints it, in at most two units (apimachinery util/duration)."""
+    """Formats a duration as kubectl prints it, in at most two units."""
     whole = int(seconds)
     if whole < -1:
         return "<invalid>"
@@ -117,40 +119,40 @@ def human_duration(seconds: float) -> str:
         return f"{whole}s"
     minutes = whole // _MINUTE
     if minutes < 10:
-        return _two(minutes, "m", whole % _MINUTE, "s")
+        return _two_units(minutes, "m", whole % _MINUTE, "s")
     if minutes < 180:
         return f"{minutes}m"
     hours = whole // _HOUR
     if hours < 8:
-        return _two(hours, "h", minutes % 60, "m")
+        return _two_units(hours, "h", minutes % 60, "m")
     if hours < 2 * _DAY_HOURS:
         return f"{hours}h"
     days = hours // _DAY_HOURS
     if days < 8:
-        return _two(days, "d", hours % _DAY_HOURS, "h")
+        return _two_units(days, "d", hours % _DAY_HOURS, "h")
     if hours < 2 * _YEAR_HOURS:
         return f"{days}d"
     if hours < 8 * _YEAR_HOURS:
-        return _two(hours // _YEAR_HOURS, "y", days % 365, "d")
+        return _two_units(hours // _YEAR_HOURS, "y", days % 365, "d")
     return f"{hours // _YEAR_HOURS}y"
 
 
-def _two(large: int, large_unit: str, small: int, small_unit: str) -> str:
+def _two_units(large: int, large_unit: str, small: int, small_unit: str) -> str:
     return f"{large}{large_unit}{small}{small_unit}" if small else f"{large}{large_unit}"
 
 
-def duration_parts(text: str) -> list[tuple[str, str]]:
-    """(number, unit) of each component of a duration without a sign; [] for an invalid duration."""
-    return _PART.findall(text) if _WHOLE.fullmatch(text) else []
+def duration_components(text: str) -> list[tuple[str, str]]:
+    """Splits an unsigned duration into (number, unit) components. Returns [] for an invalid duration."""
+    return _COMPONENT.findall(text) if _DURATION.fullmatch(text) else []
 
 
 def parse_duration(text: str) -> float | None:
-    """The seconds of a duration; None if it is invalid."""
+    """Parses a Go duration into seconds. Returns None if it is invalid."""
     if text.lstrip("+-") == "0":
         return 0.0
     sign, rest = (-1.0, text[1:]) if text.startswith("-") else (1.0, text.removeprefix("+"))
-    parts = duration_parts(rest)
-    if not parts:
+    components = duration_components(rest)
+    if not components:
         return None
-    seconds = sum(float(number) * _UNITS_S[unit] for number, unit in parts)
+    seconds = sum(float(number) * _UNITS_S[unit] for number, unit in components)
     return sign * seconds if seconds < _MAX_DURATION_S else None

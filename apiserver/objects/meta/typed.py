@@ -1,9 +1,11 @@
 """Typed decoding: checks an object's field types and converts it to canonical form, like kube-apiserver's decoder.
 
 The canonical form has no unknown fields, nulls, optional empty lists and maps, or zero values that Go omits. Quantities and times
-are in canonical form. A value of a wrong type is an error; unknown fields are returned to the caller.
+are in canonical form. A type mismatch is an error; unknown fields are returned to the caller.
 
     unknown = decode_typed(pod, find_type("core.v1.Pod"))        # ["spec.bogus", "spec.containers[0].x"]
+
+Upstream: apimachinery pkg/runtime/serializer/json, with strict decoding.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ MAX_SCALARS = 20_000
 """The corresponding limit for strings, numbers and other items."""
 
 _Path = tuple[Any, Any] | None
-"""(path of the parent, name, key or index); None for the object itself. It is only rendered for errors."""
+"""A linked path: (parent path, name or key or index), or None for the root. It is only rendered for errors."""
 
 _INT32_RANGE = (-(2**31), 2**31 - 1)
 _INT64_RANGE = (-(2**63), 2**63 - 1)
@@ -52,18 +54,20 @@ _BASE64 = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456
 
 
 class DecodeError(ValueError):
-    """A value has a wrong type. The message is that of Go's decoder.
+    """A value has an invalid type. The message is that of Go's decoder.
 
-    converted: that of the converter, which kube-apiserver uses instead for the result of a strategic merge patch.
+    Attributes:
+        converted: The message of the unstructured converter, which kube-apiserver uses for the result of a strategic
+            merge patch.
     """
 
-    def __init__(self, text: str, converted: str = "") -> None:
-        super().__init__(text)
-        self.converted = converted or text
+    def __init__(self, message: str, converted: str = "") -> None:
+        super().__init__(message)
+        self.converted = converted or message
 
 
 class _MismatchError(Exception):
-    """A value has a wrong type. wanted: Go's name of the right one, if it is not that of the field."""
+    """A value has an invalid type. `wanted` is Go's name of the expected type, if it differs from the field's."""
 
     def __init__(self, value: Any, type_: Type, path: _Path, wanted: str = "") -> None:
         self.value = value
@@ -71,8 +75,8 @@ class _MismatchError(Exception):
         self.path = path
         self.wanted = wanted
 
-    def text(self, root: Type) -> str:
-        """Go's message. It names the struct and the path of the field, without indexes and keys of maps."""
+    def message(self, root: Type) -> str:
+        """Returns Go's message. It names the struct and the path of the field, without indexes and map keys."""
         type_ = root
         owner = ""
         wanted = self.type.go_name
@@ -98,8 +102,8 @@ class _MismatchError(Exception):
             name = f"number {self.value}"
         return f"json: cannot unmarshal {name} into Go {place} of type {wanted}"
 
-    def converted_text(self) -> str:
-        """The message of Go's converter, which does not say where the value is."""
+    def converter_message(self) -> str:
+        """Returns the message of the unstructured converter, which has no field path."""
         kind, name = self.type.kind, _GO_KINDS.get(type(self.value), "invalid")
         if self.wanted:
             return self._rejection("value", self.wanted)
@@ -117,14 +121,14 @@ class _MismatchError(Exception):
 def decode_typed(obj: dict[str, Any], type_: Type) -> list[str]:
     """Converts `obj` to canonical form, in place. Returns the paths of unknown fields, at most 100.
 
-    Raises DecodeError for the first value of a wrong type; then the object is partly converted.
+    Raises DecodeError for the first type mismatch; then the object is partly converted.
     """
     if type_.decode is not None:
         return type_.decode(obj)
     try:
         return _decode_root(obj, type_)
     except _MismatchError as error:
-        raise DecodeError(error.text(type_), error.converted_text()) from None
+        raise DecodeError(error.message(type_), error.converter_message()) from None
 
 
 def _decode_root(obj: dict[str, Any], type_: Type) -> list[str]:
@@ -138,7 +142,7 @@ def _decode_root(obj: dict[str, Any], type_: Type) -> list[str]:
 
 
 _specs: ResultCache[bytes] = ResultCache()
-"""Valid specs, as they were sent, with their canonical form."""
+"""A cache of the canonical form of valid specs, keyed by the specs as they were sent."""
 
 
 def _decode_with_spec(obj: dict[str, Any], type_: Type, spec_type: Type, unknown: list[str]) -> None:
@@ -162,7 +166,7 @@ def _decode_with_spec(obj: dict[str, Any], type_: Type, spec_type: Type, unknown
 
 
 _LEVELS = 2
-"""`decode_changed` skips unchanged top-level fields and fields of metadata, spec and status."""
+"""The depth at which `decode_changed` skips unchanged fields: the top level, and metadata, spec and status."""
 
 
 def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> list[str]:
@@ -188,7 +192,7 @@ def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> l
 
 
 _Level = tuple[dict[str, Any], dict[str, Any], list[str], list[str]]
-"""(a nested object, its changed fields, names of changed values, names of fields with a level of their own)"""
+"""One level of a diff: (object, its changed fields, names of changed values, names of nested levels)."""
 
 
 def _changes(obj: dict[str, Any], known: dict[str, Any], depth: int, levels: list[_Level]) -> dict[str, Any]:
@@ -209,7 +213,7 @@ def _changes(obj: dict[str, Any], known: dict[str, Any], depth: int, levels: lis
             changed[key] = deep_copy(value) if type(value) is dict or type(value) is list else value
             names.append(key)
             continue
-        obj[key] = before  # so that later steps see at once that it is unchanged
+        obj[key] = before  # so that later steps can compare it by identity
     levels.append((obj, changed, names, nested))
     return changed
 
@@ -288,7 +292,7 @@ def _decode_map(value: Any, type_: Type, path: _Path, owner: Type, unknown: list
 
 
 def _zero(type_: Type) -> Any:
-    """Go's zero value, which replaces null in a list or map."""
+    """Returns Go's zero value, which replaces null in a list or map."""
     kind = type_.kind
     if kind in (STRUCT, MAP):
         return {}
@@ -357,14 +361,14 @@ def _decode_bytes(value: Any, type_: Type, path: _Path, owner: Type, unknown: li
         raise _MismatchError(value, type_, path)
     text = value.replace("\n", "").replace("\r", "")
     body = text.rstrip("=")
-    wrong = next((index for index, char in enumerate(body) if char not in _BASE64), None)
-    if wrong is not None and text[wrong : wrong + 4 - wrong % 4].strip("=") == "":
-        wrong += 4 - wrong % 4  # complete padding, with more data after it
+    error_offset = next((index for index, char in enumerate(body) if char not in _BASE64), None)
+    if error_offset is not None and text[error_offset : error_offset + 4 - error_offset % 4].strip("=") == "":
+        error_offset += 4 - error_offset % 4  # complete padding, with more data after it
     padding = len(text) - len(body)
-    if wrong is None and (len(text) % 4 or padding > 2):
-        wrong = len(text) - len(text) % 4
-    if wrong is not None:
-        why = f"illegal base64 data at input byte {wrong}"
+    if error_offset is None and (len(text) % 4 or padding > 2):
+        error_offset = len(text) - len(text) % 4
+    if error_offset is not None:
+        why = f"illegal base64 data at input byte {error_offset}"
         raise DecodeError(why, f"error decoding from json: {why}")
     return text
 
@@ -401,7 +405,7 @@ def _steps(path: _Path) -> list[Any]:
 
 
 def render_path(path: _Path) -> str:
-    """spec.containers[0].image"""
+    """Formats a path, such as "spec.containers[0].image"."""
     text = ""
     for step in _steps(path):
         text += f"[{step}]" if isinstance(step, int) else f".{step}" if text else step

@@ -39,16 +39,16 @@ _INTEGER = re.compile(r"[-+]?(?:0[xX][0-9a-fA-F]++|0[oO]?[0-7]++|0[bB][01]++|[1-
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]++|[0-9]++(?:\.[0-9]*+)?)(?:[eE][-+]?[0-9]++)?")
 NUMBER = re.compile(f"(?:{_INTEGER.pattern}|{_FLOAT.pattern})$")
 MAX_DIGITS = 400
-"""Longer numbers are read as strings."""
+"""Maximum length of a number. Longer ones are read as strings."""
 _MERGE = object()
 
 
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """Only the parser of this loader is used."""
+    """The YAML loader, of which only the parser is used."""
 
 
 class _ChunkReader:
-    """A body as a file. The parser, written in C, only lets other threads run when it calls `read`."""
+    """A file-like view of a body. The C parser only lets other threads run when it calls `read`."""
 
     name = "body"
 
@@ -63,7 +63,7 @@ class _ChunkReader:
 
 
 class _OpenCollection:
-    """A map or a list whose end has not been read. size: the number of values in it so far."""
+    """A map or a list that is still being parsed. `size` is the number of values in it so far."""
 
     __slots__ = ("value", "anchor", "size", "key", "has_key", "merged", "seen")
 
@@ -89,7 +89,7 @@ def read_yaml(body: bytes) -> tuple[Any, list[str]]:
 
 
 def read_documents(body: bytes) -> list[Any]:
-    """All documents of a file. The last of duplicate keys wins. Raises the errors of `read_yaml`."""
+    """Parses all documents of a file. The last of duplicate keys wins. Raises the errors of `read_yaml`."""
     documents = []
     reader = _Reader()
     for event in yaml.parse(_ChunkReader(body), Loader=_Loader):
@@ -106,7 +106,7 @@ class _Reader:
         self.lines: list[str] = []
         self._documents = 0
         self._open: list[_OpenCollection] = []
-        self._anchors: dict[str, tuple[Any, int]] = {}  # → (value, its size)
+        self._anchors: dict[str, tuple[Any, int]] = {}  # anchor → (value, its size)
         self._events = 0
 
     def take(self, event: Any) -> None:
@@ -126,13 +126,13 @@ class _Reader:
                 raise ValueError("exceeded max depth")
             self._open.append(_OpenCollection({} if kind is yaml.MappingStartEvent else [], event.anchor))
         elif kind is yaml.MappingEndEvent or kind is yaml.SequenceEndEvent:
-            ended = self._open.pop()
-            for fields in ended.merged:
+            closed = self._open.pop()
+            for fields in closed.merged:
                 for key, inner in fields.items():
-                    ended.value.setdefault(key, inner)
-            if ended.anchor is not None:
-                self._anchors[ended.anchor] = ended.value, ended.size
-            self._add(ended.value, ended.size, event)
+                    closed.value.setdefault(key, inner)
+            if closed.anchor is not None:
+                self._anchors[closed.anchor] = closed.value, closed.size
+            self._add(closed.value, closed.size, event)
         elif kind is yaml.AliasEvent:
             if event.anchor not in self._anchors:
                 raise ValueError(f"unknown anchor '{event.anchor}' referenced, or one that contains itself")
@@ -147,31 +147,31 @@ class _Reader:
         if not self._open:
             self.result = value
             return
-        inside = self._open[-1]
-        inside.size += size
-        if inside.size > MAX_EVENTS:
+        parent = self._open[-1]
+        parent.size += size
+        if parent.size > MAX_EVENTS:
             raise ValueError("document contains excessive aliasing")
-        if type(inside.value) is list:
-            inside.value.append(value)
-        elif not inside.has_key:
+        if type(parent.value) is list:
+            parent.value.append(value)
+        elif not parent.has_key:
             if isinstance(value, dict | list):
                 raise ValueError("a map or a list cannot be a key")
             is_merge = value == "<<" and type(event) is yaml.ScalarEvent and event.implicit[0]
-            inside.key, inside.has_key = _MERGE if is_merge else value, True
+            parent.key, parent.has_key = _MERGE if is_merge else value, True
         else:
-            inside.has_key = False
-            self._set(inside, value, event)
+            parent.has_key = False
+            self._set(parent, value, event)
 
-    def _set(self, inside: _OpenCollection, value: Any, event: Any) -> None:
-        key = inside.key
+    def _set(self, parent: _OpenCollection, value: Any, event: Any) -> None:
+        key = parent.key
         if key is _MERGE:
-            inside.merged += value if isinstance(value, list) else [value]
-            if not all(isinstance(each, dict) for each in inside.merged):
+            parent.merged += value if isinstance(value, list) else [value]
+            if not all(isinstance(each, dict) for each in parent.merged):
                 raise ValueError("map merge requires map or sequence of maps as the value")
             return
-        if key in inside.value:
+        if key in parent.value:
             self.lines.append(f"line {event.start_mark.line + 1}: key {json.dumps(key)} already set in map")
-        inside.value[key] = value
+        parent.value[key] = value
 
 
 def _resolve(event: Any) -> Any:
@@ -179,13 +179,13 @@ def _resolve(event: Any) -> Any:
     if tag is None or tag == "!":
         if tag == "!" or not event.implicit[0]:
             return text
-        return _guess(text) if not text or text[0] in _STARTS else text
+        return _resolve_plain(text) if not text or text[0] in _STARTS else text
     name = tag.removeprefix(_PREFIX)
     if name in ("str", "timestamp"):
         return text
     if name == "binary":
         return b64decode(text).decode()
-    value = _guess(text)
+    value = _resolve_plain(text)
     if name == "float" and type(value) is int:
         return value
     if name != {bool: "bool", int: "int", float: "float", type(None): "null"}.get(type(value)):
@@ -193,8 +193,8 @@ def _resolve(event: Any) -> Any:
     return value
 
 
-def _guess(text: str) -> Any:
-    """The value of a scalar without quotes."""
+def _resolve_plain(text: str) -> Any:
+    """Resolves a plain (unquoted) scalar to its value."""
     if text in _WORDS:
         return _WORDS[text]
     if text[0] not in "+-.0123456789" or len(text) > MAX_DIGITS:

@@ -1,4 +1,7 @@
-"""Writes YAML like kube-apiserver: in block style, with sorted keys and without aliases."""
+"""Writes YAML like kube-apiserver: in block style, with sorted keys and without aliases.
+
+Upstream: sigs.k8s.io/yaml.
+"""
 
 from __future__ import annotations
 

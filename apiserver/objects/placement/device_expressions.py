@@ -42,7 +42,7 @@ MAX_VALUES = 4096
 
 
 def _names(of: CelType) -> CelType:
-    """A map by domain and name."""
+    """Returns the CEL type of a map by domain and name."""
     inner = CelType("map", CelType("string", size=32), of, size=MAX_DEVICE_NAMES)
     return CelType("map", CelType("string", size=63), inner, size=MAX_DEVICE_NAMES)
 
@@ -105,7 +105,7 @@ def _capacity(value: Object) -> Quantity:
 
 
 class CompiledSelector:
-    """A DeviceSelector."""
+    """A compiled CEL DeviceSelector."""
 
     __slots__ = ("_compiled", "_max_cost", "cost")
 
@@ -131,7 +131,7 @@ class CompiledSelector:
 
 
 def compile_selector(expression: str, max_cost: int) -> CompiledSelector:
-    """Compiles a selector. max_cost: the cost limit of each evaluation. Raises ValueError with Kubernetes' message."""
+    """Compiles a selector. `max_cost` limits the cost of each evaluation. Raises ValueError with Kubernetes' message."""
     try:
         node = check_types(expression, _VARIABLES)
         compiled = build_program(expression, node, _VARIABLES)

@@ -1,6 +1,8 @@
 """DRA devices: CEL selectors, such as `device.attributes["gpu.example.com"].model == "a"`, and taints.
 
 `device_expressions` is loaded with the first selector, because most clusters have none.
+
+Upstream: dynamic-resource-allocation/cel and dynamic-resource-allocation/resourceslice/tracker.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ MAX_SELECTORS = 1024
 
 
 class DeviceSelector(Protocol):
-    """A compiled selector. cost: the estimated worst-case cost of an evaluation."""
+    """A compiled CEL selector. `cost` is the estimated worst-case cost of an evaluation."""
 
     cost: float
 
@@ -42,13 +44,12 @@ def device_selector(expression: str) -> DeviceSelector:
 
 
 def device_taints(resource_slice: Object, device: Object, rules: Iterable[Object]) -> list[Object]:
-    """All taints of a device, from its driver and from rules, like {"key": …, "value": …, "effect": …, "timeAdded": …}.
+    """Returns all taints of a device, from its driver and from the DeviceTaintRules in `rules`.
 
-    device: an entry of `spec.devices` of the ResourceSlice. rules: DeviceTaintRules.
+    `device` is an entry of `spec.devices` of the ResourceSlice. A taint has key, value, effect and timeAdded.
 
-    They are tolerated like taints of nodes: see `tolerates`. Callers check the effect: NoSchedule and NoExecute keep devices from
-    being allocated, NoExecute also evicts pods, all others have no effect. Upstream: Kubernetes,
-    dynamic-resource-allocation/resourceslice/tracker.
+    Device taints are tolerated like node taints: see `tolerates`. Callers check the effect: NoSchedule and NoExecute
+    prevent allocation, NoExecute also evicts pods, and other effects are ignored.
     """
     spec = resource_slice["spec"]
     driver, pool = spec["driver"], spec["pool"]["name"]

@@ -1,4 +1,7 @@
-"""The host ports of a pod, and their conflicts. Upstream: pkg/scheduler (GetHostPorts, HostPortInfo)."""
+"""The host ports of a pod, and their conflicts.
+
+Upstream: pkg/scheduler (GetHostPorts, HostPortInfo).
+"""
 
 from __future__ import annotations
 
@@ -7,14 +10,14 @@ from collections.abc import Iterable
 from apiserver.objects.meta import Object
 
 HostPort = tuple[str, str, int]
-"""(address, protocol, port)."""
+"""A host port: (address, protocol, port)."""
 ANY_ADDRESS = "0.0.0.0"
 PORTS_TAKEN = ("NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports")
 """Reason and message in the status of a pod that the kubelet rejects. Upstream: pkg/kubelet/lifecycle/predicate.go."""
 
 
 def host_ports(spec: Object) -> tuple[HostPort, ...]:
-    """Each hostPort of the containers that run as long as the pod does."""
+    """Returns the host ports of a pod's containers and sidecars."""
     sidecars = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
     return tuple(
         (port.get("hostIP") or ANY_ADDRESS, port.get("protocol") or "TCP", int(port["hostPort"]))
@@ -24,11 +27,11 @@ def host_ports(spec: Object) -> tuple[HostPort, ...]:
     )
 
 
-def have_conflict(some: Iterable[HostPort], others: Iterable[HostPort]) -> bool:
+def have_conflict(ports: Iterable[HostPort], other_ports: Iterable[HostPort]) -> bool:
     """Whether two pods cannot run on the same node: they use a port for the same protocol, on the same or on any address."""
-    others = tuple(others)
+    other_ports = tuple(other_ports)
     return any(
         port[1:] == other[1:] and (port[0] == other[0] or ANY_ADDRESS in (port[0], other[0]))
-        for port in some
-        for other in others
+        for port in ports
+        for other in other_ports
     )

@@ -1,6 +1,6 @@
 """Node declared features (status.declaredFeatures): kubelet features that a pod requires of its node.
 
-Upstream: component-helpers, nodedeclaredfeatures.
+Upstream: component-helpers/nodedeclaredfeatures.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ DECLARED_FEATURES = (RESIZE_POD_LEVEL, RESIZE_INIT_CONTAINERS, RESTART_ALL_CONTA
 
 
 def features_to_run(spec: Object) -> list[str]:
-    """The features that a node needs to run a pod with this spec."""
+    """Returns the features that a node needs to run a pod with this spec."""
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         rules = container.get("restartPolicyRules")
         if rules and any(rule.get("action") == "RestartAllContainers" for rule in rules):
@@ -26,7 +26,7 @@ def features_to_run(spec: Object) -> list[str]:
 
 
 def features_to_resize(old: Object, new: Object) -> list[str]:
-    """The features that a node needs to resize a pod. old, new: specs with the same containers."""
+    """Returns the features that a node needs to resize a pod. `old` and `new` are specs with the same containers."""
     needed = []
     if _resources(old) != _resources(new):
         needed.append(RESIZE_POD_LEVEL)

@@ -14,11 +14,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from apiserver.objects.meta import Object, find_integer
 
 HARD_EFFECTS = ("NoSchedule", "NoExecute")
-"""The effects of taints that keep pods away from a node."""
+"""The taint effects that prevent scheduling on a node."""
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
-"""The fields of every kind of affinity."""
+"""The field names of required and preferred terms, in node affinity and in pod affinity."""
 
 OWN_PREFIX = "nodes.kvcluster/"
 """The prefix of the annotations of this project's nodes."""
@@ -32,7 +32,7 @@ def is_external_node(node: Object) -> bool:
 
 
 def topology_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """The topology labels that a pod inherits from its node."""
+    """Returns the topology labels that a pod inherits from its node."""
     return {label: labels[label] for label in TOPOLOGY_LABELS if label in labels}
 
 
@@ -43,7 +43,7 @@ def _compare(found: str, wanted: str, greater: bool) -> bool:
     return number > bound if greater else number < bound
 
 
-def _holds(requirement: Object, labels: dict[str, str]) -> bool:
+def _requirement_matches(requirement: Object, labels: dict[str, str]) -> bool:
     key = requirement["key"]
     operator = requirement["operator"]
     values = requirement.get("values") or []
@@ -63,13 +63,13 @@ def _holds(requirement: Object, labels: dict[str, str]) -> bool:
 
 
 def term_matches(term: Object, name: str, labels: dict[str, str]) -> bool:
-    """An empty term matches nothing (Kubernetes: "a null or empty node selector term matches no objects")."""
+    """Whether a NodeSelectorTerm matches the node. An empty term matches nothing, as in Kubernetes."""
     expressions, fields = term.get("matchExpressions") or [], term.get("matchFields") or []
     for expression in expressions:
-        if not _holds(expression, labels):
+        if not _requirement_matches(expression, labels):
             return False
     for field in fields:
-        if not _holds(field, {"metadata.name": name}):
+        if not _requirement_matches(field, {"metadata.name": name}):
             return False
     return bool(expressions or fields)
 
@@ -88,7 +88,7 @@ def node_matches(spec: Object, name: str, labels: dict[str, str]) -> bool:
 
 
 def named_nodes(spec: Object) -> list[str] | None:
-    """The names of the only nodes that can match the required node affinity (of a DaemonSet's pod); None: any node can."""
+    """Returns the node names that the required node affinity allows, as in a DaemonSet's pod. None means any node."""
     affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
     needed = affinity.get(REQUIRED)
     if not needed:
@@ -119,7 +119,7 @@ def tolerates(tolerations: Iterable[Object], taint: Object) -> bool:
 
 
 def pod_affinity_terms(affinity: Object) -> Iterator[Object]:
-    """The terms of podAffinity and podAntiAffinity, required and preferred ones."""
+    """Yields the required and preferred terms of podAffinity and podAntiAffinity."""
     for kind in ("podAffinity", "podAntiAffinity"):
         rules = affinity.get(kind) or {}
         yield from rules.get(REQUIRED) or ()

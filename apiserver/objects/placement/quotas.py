@@ -8,6 +8,7 @@
     requests.example.com/gpu                  extended resources of pods, and devices of the DeviceClass that provides them
 
 Resource names are like "pods" and "deployments.apps", usages like {"requests.cpu": "500m", …}.
+
 Upstream: pkg/quota/v1/evaluator/core.
 """
 
@@ -42,8 +43,8 @@ from apiserver.objects.placement.resources import (
 
 COUNT = "count/"
 QUOTAS_IGNORE = frozenset(("events", "events.events.k8s.io"))
-_NAMED_ALONE = ("configmaps", "replicationcontrollers", "resourcequotas", "secrets")
-_CLAIMS = ("persistentvolumeclaims", "requests.storage")
+_LEGACY_COUNTS = ("configmaps", "replicationcontrollers", "resourcequotas", "secrets")
+_PVC_RESOURCES = ("persistentvolumeclaims", "requests.storage")
 _OF_CLASS = ".storageclass.storage.k8s.io/"
 _BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
 RESOURCE_CLAIMS = "resourceclaims.resource.k8s.io"
@@ -55,7 +56,7 @@ _POD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 
 
 class DeviceObjects(NamedTuple):
-    """The inputs for the usage of ResourceClaims: all DeviceClasses, and the namespace's pods (by UID) and claims."""
+    """The inputs for ResourceClaim usage: all DeviceClasses, and the namespace's pods (by UID) and ResourceClaims."""
 
     classes: list[Object]
     pods: Mapping[str, Object]
@@ -63,16 +64,16 @@ class DeviceObjects(NamedTuple):
 
 
 def counted_resources(name: str) -> tuple[str, ...]:
-    """The resources whose objects use the quota's entry `name`."""
+    """Returns the resources whose objects count against the quota's entry `name`."""
     if name.startswith(COUNT):
         return (name.removeprefix(COUNT),)
-    if name in _NAMED_ALONE:
+    if name in _LEGACY_COUNTS:
         return (name,)
     if name.partition(".")[0] == "services":
         return ("services",)
     if name.endswith(_DEVICES):
         return (RESOURCE_CLAIMS,)
-    if name in _CLAIMS or _OF_CLASS in name:
+    if name in _PVC_RESOURCES or _OF_CLASS in name:
         return ("persistentvolumeclaims",)
     is_extended = name.startswith("requests.") and is_extended_resource(name.removeprefix("requests."))
     return ("pods", RESOURCE_CLAIMS) if is_extended else ("pods",)
@@ -83,25 +84,25 @@ def add_usage(used: Object, more: Object) -> Object:
 
 
 def usage_of(resource_name: str, obj: Object, now_s: float, devices: DeviceObjects | None = None) -> Object:
-    """The amounts that an object uses, for all possible entries of a quota. devices: needed for ResourceClaims."""
+    """Returns an object's usage for all possible entries of a quota. ResourceClaims need `devices`."""
     used: Object = {COUNT + resource_name: "1"}
     if resource_name == "pods":
         return used | (_pod_usage(obj) if _is_running(obj, now_s) else {})
     if resource_name == "services":
         return used | _service_usage(obj.get("spec") or {})
     if resource_name == "persistentvolumeclaims":
-        return used | _claim_usage(obj)
+        return used | _pvc_usage(obj)
     if resource_name == RESOURCE_CLAIMS and devices is not None:
         return used | _device_usage(obj, devices, now_s)
-    return used | ({resource_name: "1"} if resource_name in _NAMED_ALONE else {})
+    return used | ({resource_name: "1"} if resource_name in _LEGACY_COUNTS else {})
 
 
 def _is_running(pod: Object, now_s: float) -> bool:
     metadata = pod["metadata"]
     if (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
         return False
-    ends, grace_s = metadata.get("deletionTimestamp"), metadata.get("deletionGracePeriodSeconds")
-    return not ends or grace_s is None or now_s <= parse_time(ends) + grace_s
+    deleted_at, grace_s = metadata.get("deletionTimestamp"), metadata.get("deletionGracePeriodSeconds")
+    return not deleted_at or grace_s is None or now_s <= parse_time(deleted_at) + grace_s
 
 
 def _pod_usage(pod: Object) -> Object:
@@ -110,11 +111,11 @@ def _pod_usage(pod: Object) -> Object:
     requests = add_usage(pod_amounts(spec, "requests"), overhead)
     limits = pod_amounts(spec, "limits")
     limits = add_usage(limits, {name: amount for name, amount in overhead.items() if name in limits})
-    return {"pods": "1"} | _named(requests, limits)
+    return {"pods": "1"} | _quota_names(requests, limits)
 
 
-def _named(requests: Object, limits: Object) -> Object:
-    """Requests and limits under the names that they have in a quota."""
+def _quota_names(requests: Object, limits: Object) -> Object:
+    """Returns requests and limits under their quota resource names."""
     used: Object = {f"limits.{name}": amount for name, amount in limits.items() if name in _POD_RESOURCES}
     for name, amount in requests.items():
         if name in _POD_RESOURCES or name.startswith(HUGE_PAGES):
@@ -135,7 +136,7 @@ def _service_usage(spec: Object) -> Object:
     }
 
 
-def _claim_usage(claim: Object) -> Object:
+def _pvc_usage(claim: Object) -> Object:
     spec = claim.get("spec") or {}
     used: Object = {"persistentvolumeclaims": "1"}
     requested = find_field(spec, "resources.requests.storage")
@@ -168,7 +169,7 @@ def _device_usage(claim: Object, devices: DeviceObjects, now_s: float) -> Object
 
 
 def _usage_of_owner(claim: Object, devices: DeviceObjects, now_s: float) -> Mapping[str, str]:
-    """The usage of the pod that owns a ResourceClaim for extended resources. Only a pod's first such claim counts."""
+    """Returns the usage of the pod that owns a ResourceClaim for extended resources. Only its first one counts."""
     if not _is_for_extended_resources(claim):
         return {}
     owners = [devices.pods.get(reference["uid"]) for reference in claim["metadata"].get("ownerReferences") or ()]
@@ -191,15 +192,15 @@ def _by_age(obj: Object) -> tuple[str, str]:
 
 
 def missing_amounts(pod: Object, names: Iterable[str]) -> dict[str, list[str]]:
-    """The cpu and memory requests and limits that a quota requires of a pod, with the containers that lack them."""
+    """Returns the cpu and memory requests and limits that a quota requires, each with the containers that lack it."""
     spec = pod["spec"]
     needed = [name for name in names if name in _REQUIRED]
     shared = spec.get("resources") or {}
-    whole = _named(shared.get("requests") or {}, shared.get("limits") or {})
+    pod_level = _quota_names(shared.get("requests") or {}, shared.get("limits") or {})
     missing: dict[str, list[str]] = {}
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         resources = container.get("resources") or {}
-        given = whole | _named(resources.get("requests") or {}, resources.get("limits") or {})
+        given = pod_level | _quota_names(resources.get("requests") or {}, resources.get("limits") or {})
         for name in needed:
             if name not in given:
                 missing.setdefault(name, []).append(container["name"])
@@ -239,7 +240,7 @@ def _matches(term: Object, resource_name: str, obj: Object) -> bool:
 
 
 def _selects(term: Object, names: list[str]) -> bool:
-    """Whether a term of the scope selector matches. names: the classes that the object has."""
+    """Whether a term of the scope selector matches `names`, the object's class names."""
     operator, values = term.get("operator"), term.get("values") or ()
     if operator in ("Exists", "DoesNotExist"):
         return bool(names) == (operator == "Exists")

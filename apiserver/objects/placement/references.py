@@ -1,4 +1,4 @@
-"""The Secrets, ConfigMaps, PVCs and ServiceAccount that a pod references, and the Secrets of a volume.
+"""The Secrets, ConfigMaps, PVCs and ServiceAccount that a pod references, and the Secrets of a PersistentVolume.
 
 Upstream: pkg/api/v1/pod (VisitPodSecretNames, VisitPodConfigmapNames).
 """
@@ -16,15 +16,15 @@ DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 MIRROR = "kubernetes.io/config.mirror"
 """Annotation of mirror pods, which represent a kubelet's static pods in the API server."""
 
-_PARTS = {
+_REFERENCE_FIELDS = {
     "secret": "secrets", "secretRef": "secrets", "secretKeyRef": "secrets", "azureFile": "secrets",
     "nodePublishSecretRef": "secrets", "nodeStageSecretRef": "secrets", "nodeExpandSecretRef": "secrets",
     "configMap": "configmaps", "configMapRef": "configmaps", "configMapKeyRef": "configmaps",
 }  # fmt: skip
-"""The fields of pods and volumes that reference a Secret or ConfigMap, with its resource."""
+"""The fields of pods and PersistentVolumes that reference a Secret or ConfigMap, with its resource."""
 
 ObjectKey = tuple[str, str, str]
-"""(resource, namespace, name) of an object."""
+"""The key of an object: (resource, namespace, name)."""
 
 
 def named_references(tree: Any) -> Iterator[tuple[str, Object]]:
@@ -32,8 +32,8 @@ def named_references(tree: Any) -> Iterator[tuple[str, Object]]:
     for each in tree if isinstance(tree, list) else ():
         yield from named_references(each)
     for field, value in tree.items() if isinstance(tree, dict) else ():
-        if field in _PARTS and isinstance(value, dict):
-            yield _PARTS[field], value
+        if field in _REFERENCE_FIELDS and isinstance(value, dict):
+            yield _REFERENCE_FIELDS[field], value
         yield from named_references(value)
 
 
@@ -42,7 +42,7 @@ def reference_name(reference: Object) -> str:
 
 
 def objects_of_pod(pod: Object) -> set[ObjectKey]:
-    """The Secrets, ConfigMaps, claims and ServiceAccount that a pod references."""
+    """Returns the Secrets, ConfigMaps, PVCs, ResourceClaims and ServiceAccount that a pod references."""
     spec = pod["spec"]
     metadata = pod["metadata"]
     status = pod.get("status") or {}

@@ -4,7 +4,7 @@ spec.resources holds the desired resources. The status holds those that the node
 those that the containers actually have (resources). Until all three are equal, the maximum of each resource counts. The
 desired resources do not count if the resize is infeasible (PodResizePending: Infeasible).
 
-Upstream: component-helpers, resource/helpers.go (PodRequests with UseStatusResources).
+Upstream: component-helpers/resource/helpers.go (PodRequests with UseStatusResources).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _STATUSES = (("containers", "containerStatuses"), ("initContainers", "initContai
 
 
 def reserved_requests(pod: Object, defaults: Resources | None = None) -> Resources:
-    """The effective requests of the pod on its node. defaults: for containers without a request."""
+    """Returns the effective requests of the pod on its node. `defaults` apply to containers without a request."""
     spec = pod.get("spec") or {}
     wanted = pod_requests(spec, defaults)
     # Only a resize, an ephemeral container or another change of the spec increases the generation.
@@ -44,12 +44,12 @@ def _is_infeasible(pod: Object) -> bool:
 
 
 def allocated_spec(pod: Object) -> Object:
-    """The spec with the allocated requests. The same object if the status has none."""
+    """Returns the spec with the allocated requests, or the spec itself if the status has none."""
     return _with_requests(pod, lambda status: status.get("allocatedResources"))
 
 
 def _actual_spec(pod: Object) -> Object:
-    """The spec with the actual requests of the containers."""
+    """Returns the spec with the actual requests of the containers."""
     return _with_requests(pod, lambda status: (status.get("resources") or {}).get("requests"))
 
 
@@ -63,12 +63,12 @@ def _with_requests(pod: Object, requests_of: Callable[[Object], Object | None]) 
     requests = requests_of(status)
     if (spec.get("resources") or {}).get("requests") and requests is not None:
         changed["resources"] = _resized(spec, requests)["resources"]
-        changed["overhead"] = None  # the status has both together
+        changed["overhead"] = None  # the status already includes the overhead
     return {**spec, **changed} if changed else spec
 
 
 def _resized(holder: Object, requests: Object | None) -> Object:
-    """A container or a spec with other requests; None: with its own."""
+    """Returns a container or spec with these requests, or unchanged if they are None."""
     return (
         holder
         if requests is None

@@ -4,7 +4,7 @@ A pod names a ResourceClaim or a ResourceClaimTemplate. For a template, the Reso
 and records its name in `status.resourceClaimStatuses`. The scheduler creates the claim for extended resources that a
 DeviceClass provides.
 
-Upstream: staging/src/k8s.io/dynamic-resource-allocation/resourceclaim.
+Upstream: dynamic-resource-allocation/resourceclaim.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import NamedTuple
 from apiserver.objects.meta import Object
 
 POD_CLAIM_NAME = "resource.kubernetes.io/pod-claim-name"
-"""Annotation of claims made from a template: the name of the claim in the pod."""
+"""Annotation of ResourceClaims that are created from a template: the claim's name in the pod."""
 EXTENDED_RESOURCE_CLAIM = "resource.kubernetes.io/extended-resource-claim"
-"""Annotation of claims for extended resources: "true"."""
+"""Annotation of ResourceClaims for extended resources, with the value "true"."""
 CLAIM_PROTECTION = "resource.kubernetes.io/delete-protection"
-"""Finalizer of allocated claims."""
+"""Finalizer of allocated ResourceClaims."""
 
 
 class PodClaim(NamedTuple):
@@ -38,37 +38,37 @@ def uses_claims(pod: Object) -> bool:
 
 
 def pod_claims(pod: Object) -> list[PodClaim]:
-    """The claims that the pod needs, in the order of its spec, without the one for extended resources."""
+    """Returns the pod's ResourceClaims in the order of its spec, without the one for extended resources."""
     entries = pod["spec"].get("resourceClaims")
     if not entries:
         return []
-    noted = {entry["name"]: entry for entry in (pod.get("status") or {}).get("resourceClaimStatuses") or ()}
+    statuses = {entry["name"]: entry for entry in (pod.get("status") or {}).get("resourceClaimStatuses") or ()}
     found = []
     for entry in entries:
         name, template_name = entry["name"], entry.get("resourceClaimTemplateName") or ""
         if not template_name:
             found.append(PodClaim(name, entry["resourceClaimName"], ""))
-        elif name not in noted:
+        elif name not in statuses:
             found.append(PodClaim(name, "", template_name))
-        elif noted[name].get("resourceClaimName"):  # without a name, the pod does not need this claim
-            found.append(PodClaim(name, noted[name]["resourceClaimName"], template_name))
+        elif statuses[name].get("resourceClaimName"):  # without a name, the pod does not need this claim
+            found.append(PodClaim(name, statuses[name]["resourceClaimName"], template_name))
     return found
 
 
 def extended_resource_claim(pod: Object) -> str:
-    """The name of the claim that the scheduler has created for the pod's extended resources, or ""."""
+    """Returns the name of the ResourceClaim that the scheduler created for the pod's extended resources, or ""."""
     status = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
     return str(status.get("resourceClaimName") or "")
 
 
 def claim_names(pod: Object) -> list[str]:
-    """The names of all ResourceClaims of the pod that have been created."""
+    """Returns the names of all ResourceClaims of the pod that have been created."""
     names = [*(claim.claim_name for claim in pod_claims(pod)), extended_resource_claim(pod)]
     return [name for name in names if name]
 
 
 def claim_devices(claim: Object) -> list[Object]:
-    """The allocated devices, as in `status.allocation.devices.results`."""
+    """Returns the allocated devices, as in `status.allocation.devices.results`."""
     allocation = (claim.get("status") or {}).get("allocation") or {}
     return (allocation.get("devices") or {}).get("results") or []
 
@@ -80,7 +80,7 @@ def is_owned_by_pod(claim: Object, pod: Object) -> bool:
 
 
 def reservation(pod: Object) -> Object:
-    """The entry of a claim's `status.reservedFor` for the pod."""
+    """Returns the pod's entry for the `status.reservedFor` of a ResourceClaim."""
     return {"resource": "pods", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]}
 
 

@@ -2,7 +2,7 @@
 
 The requests of a pod are its own (spec.resources) or else those of its containers, plus spec.overhead.
 
-Upstream: component-helpers, resource/helpers.go.
+Upstream: component-helpers/resource/helpers.go and pkg/apis/core/v1/helper/qos.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Any
 from apiserver.objects.meta import Object, format_quantity, int_value, milli_value, parse_quantity, quantity_family
 
 Resources = dict[str, int]
-"""CPU in millicores, everything else in whole units, such as bytes."""
+"""Amounts by resource name: CPU in millicores, everything else in whole units, such as bytes."""
 
 POD_RESOURCES = ("cpu", "memory")
 """The resources that can be set at pod level, in spec.resources."""
 HUGE_PAGES = "hugepages-"
 """The prefix of huge page resources, such as "hugepages-2Mi"."""
 CLASS_RESOURCES = "deviceclass.resource.kubernetes.io/"
-"""Each DeviceClass provides an extended resource with this prefix and its name."""
+"""The prefix of the extended resource that each DeviceClass provides under its own name."""
 
 
 def is_native(name: str) -> bool:
@@ -30,17 +30,23 @@ def is_native(name: str) -> bool:
 
 
 def is_extended_resource(name: str) -> bool:
-    """Whether devices provide the resource."""
+    """Whether the resource is an extended resource, which devices provide."""
     return not is_native(name) or name.startswith(CLASS_RESOURCES)
 
 
 def count_resources(quantities: Object | None) -> Resources:
-    """Quantities such as {"cpu": "500m", "memory": "1Gi"} as integers."""
-    return {name: milli_value(text) if name == "cpu" else int_value(text) for name, text in (quantities or {}).items()}
+    """Converts quantities such as {"cpu": "500m", "memory": "1Gi"} to integers."""
+    return {
+        name: milli_value(quantity) if name == "cpu" else int_value(quantity)
+        for name, quantity in (quantities or {}).items()
+    }
 
 
 def pod_requests(spec: Object, defaults: Resources | None = None) -> Resources:
-    """The requests of a pod: its own, or else the sum of its containers'. defaults: for containers without a request."""
+    """Returns the pod-level requests, or else the sum of the containers' requests, plus the overhead.
+
+    `defaults` apply to containers without a request.
+    """
     total: Resources = sum_containers(spec, lambda container: _requests_of(container, defaults))
     if spec.get("resources"):
         total |= count_resources(spec["resources"].get("requests"))
@@ -51,7 +57,7 @@ def pod_requests(spec: Object, defaults: Resources | None = None) -> Resources:
 def sum_containers(spec: Object, resource_list_of: Callable[[Object], Mapping[str, Any]]) -> dict[str, Any]:
     """Sums each resource over the containers of a pod. `resource_list_of` returns the resources of one container.
 
-    Init containers run sequentially before the others, except for sidecars (restartPolicy Always), which keep running.
+    Init containers run sequentially before the app containers, except for sidecars (restartPolicy Always), which keep running.
     So a pod needs containers + sidecars, or more if an init container and the sidecars before it need more.
     """
     total: dict[str, Any] = {}
@@ -78,7 +84,7 @@ def _add(total: dict[str, Any], more: Mapping[str, Any]) -> None:
 
 
 def default_requests(container: Object) -> None:
-    """Completes the requests of a container: a limit without a request is also the request."""
+    """Defaults the missing requests of a container to its limits."""
     resources = container.setdefault("resources", {})
     for name, amount in (resources.get("limits") or {}).items():
         resources.setdefault("requests", {}).setdefault(name, amount)
@@ -90,39 +96,41 @@ def _requests_of(container: Object, defaults: Resources | None) -> Resources:
 
 
 def resource_list_of(container: Object, field: str) -> Object:
-    """The requests or limits of a container, or the pod-level ones of a spec. field: "requests" or "limits"."""
+    """Returns the "requests" or "limits" (`field`) of a container, or the pod-level ones of a spec."""
     return (container.get("resources") or {}).get(field) or {}
 
 
 def sum_amounts(spec: Object, field: str) -> dict[str, Decimal]:
-    """The sum of the containers' requests (field "requests") or limits ("limits")."""
+    """Returns the sum of the containers' "requests" or "limits" (`field`)."""
     return sum_containers(
         spec,
-        lambda container: {name: parse_quantity(text) for name, text in resource_list_of(container, field).items()},
+        lambda container: {
+            name: parse_quantity(quantity) for name, quantity in resource_list_of(container, field).items()
+        },
     )
 
 
 def pod_amounts(spec: Object, field: str) -> Object:
-    """The requests or limits of a pod without its overhead: {"memory": "1Gi", …}. field: "requests" or "limits"."""
+    """Returns the "requests" or "limits" (`field`) of a pod as quantities, without its overhead."""
     families: dict[str, str] = {}
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
-        for name, text in resource_list_of(container, field).items():
-            if name not in families and parse_quantity(text):
-                families[name] = quantity_family(text)
+        for name, quantity in resource_list_of(container, field).items():
+            if name not in families and parse_quantity(quantity):
+                families[name] = quantity_family(quantity)
     total: Object = {
         name: format_quantity(amount, families.get(name, "")) for name, amount in sum_amounts(spec, field).items()
     }
-    return total | {name: text for name, text in resource_list_of(spec, field).items() if name in POD_RESOURCES}
+    return total | {name: quantity for name, quantity in resource_list_of(spec, field).items() if name in POD_RESOURCES}
 
 
 def qos_class(spec: Object) -> str:
-    """The QoS class, which follows from the requests and limits for cpu and memory."""
+    """Returns the QoS class, which follows from the requests and limits for cpu and memory."""
     requested: dict[str, Any] = {}
     limited: dict[str, Any] = {}
     is_guaranteed = True
     shared = spec.get("resources") or {}
-    whole = [{"resources": shared}] if shared.get("requests") or shared.get("limits") else None
-    for container in whole or (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
+    pod_level = [{"resources": shared}] if shared.get("requests") or shared.get("limits") else None
+    for container in pod_level or (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
         requests, limits = (
             _positive(resource_list_of(container, "requests")),
             _positive(resource_list_of(container, "limits")),

@@ -1,6 +1,7 @@
 """Container restart policy: decides whether a container that has exited is restarted.
 
 The first of its restartPolicyRules that matches the exit code decides; then its own restartPolicy; then that of the pod.
+
 Upstream: pkg/api/v1/pod/util.go.
 """
 
@@ -9,11 +10,11 @@ from __future__ import annotations
 from apiserver.objects.meta import Object
 
 RESTART_ALL = "RestartAllContainers"
-"""The action of a rule that restarts all containers of the pod, and first the init containers."""
+"""The action of a rule that restarts all containers of the pod, starting with the init containers."""
 
 
 def find_rule(container: Object, exit_code: int) -> str:
-    """The action of the rule that matches: "Restart", RESTART_ALL, or "" if there is none."""
+    """Returns the action of the matching restart rule: "Restart", RESTART_ALL, or "" if no rule matches."""
     for rule in container.get("restartPolicyRules") or ():
         codes = rule.get("exitCodes") or {}
         if (exit_code in (codes.get("values") or ())) == (codes.get("operator") == "In"):
@@ -22,7 +23,7 @@ def find_rule(container: Object, exit_code: int) -> str:
 
 
 def should_restart(container: Object, exit_code: int, pod_policy: str) -> bool:
-    """Whether a container that has exited is restarted. pod_policy: the pod's restartPolicy."""
+    """Whether a container that has exited is restarted. `pod_policy` is the pod's restartPolicy."""
     if find_rule(container, exit_code):
         return True
     policy = container.get("restartPolicy") or pod_policy

@@ -1,4 +1,7 @@
-"""Service helpers: headless Services and endpoint readiness."""
+"""Service helpers: headless Services and endpoint readiness.
+
+Upstream: pkg/apis/core/v1/helper (IsServiceIPSet).
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Matches PersistentVolumes (PVs) to PersistentVolumeClaims (PVCs), and checks their node affinity.
 
-    claim ──volumeName──▶ volume ──claimRef──▶ claim      both, and the annotation BIND_COMPLETED: the claim is bound
+    PVC ──volumeName──▶ PV ──claimRef──▶ PVC
+
+A PVC is bound once both references and the annotation BIND_COMPLETED are set.
 
 Upstream: component-helpers/storage/volume.
 """
@@ -20,7 +22,7 @@ NO_PROVISIONER = "kubernetes.io/no-provisioner"
 
 
 def pvc_name_of(volume: Object, pod_name: str) -> str:
-    """The name of the PVC behind a pod's volume; "" for other volumes. An ephemeral volume's PVC may not exist yet."""
+    """Returns the name of the PVC behind a pod's volume, or "". An ephemeral volume's PVC may not exist yet."""
     if volume.get("ephemeral"):
         return f"{pod_name}-{volume['name']}"
     return str((volume.get("persistentVolumeClaim") or {}).get("claimName") or "")
@@ -50,12 +52,12 @@ def is_free_volume(volume: Object) -> bool:
 
 
 def size_of_volume(volume: Object) -> int:
-    """The capacity in bytes."""
+    """Returns the capacity of a PV in bytes."""
     return int_value((volume["spec"].get("capacity") or {}).get("storage", 0))
 
 
 def find_mismatch(volume: Object, claim: Object) -> str:
-    """Why a PVC cannot bind to a PV, even if it names it: size, class, volume mode or access modes. "" if it can."""
+    """Returns why a PVC cannot bind to a PV even by name (size, class, volume mode, access modes), or "" if it can."""
     offered, wanted = volume["spec"], claim["spec"]
     requested = ((wanted.get("resources") or {}).get("requests") or {}).get("storage", 0)
     if size_of_volume(volume) < int_value(requested):
@@ -78,11 +80,11 @@ def volume_matches_claim(volume: Object, claim: Object) -> bool:
 
 
 def smallest_volume(volumes: Iterable[Object]) -> Object | None:
-    """The volume with the least capacity; None if there are none."""
+    """Returns the PV with the least capacity, or None if there is none."""
     return min(volumes, key=lambda volume: (size_of_volume(volume), volume["metadata"]["name"]), default=None)
 
 
 def volume_fits_node(volume: Object, node_name: str, node_labels: Mapping[str, str]) -> bool:
-    """Whether the node affinity of the volume allows the node."""
+    """Whether the node affinity of the PV allows the node."""
     required = (volume["spec"].get("nodeAffinity") or {}).get("required")
     return selector_matches(required, node_name, dict(node_labels))

@@ -38,16 +38,16 @@ from apiserver.objects.protobuf.wire import (
 from kvcluster.encoding.varints import read_varint
 
 Reader = Callable[[bytes, int, int, Object, int], None]
-"""Reads a message: (data, begin, end, object to fill, depth)."""
+"""A function that reads a message: (data, begin, end, object to fill, depth)."""
 ValueReader = Callable[[bytes, int, int, int], Any]
-"""Reads a length-delimited value: (data, begin, end, depth) → value."""
+"""A function that reads a length-delimited value: (data, begin, end, depth) → value."""
 FieldReader = Callable[[bytes, int, int, Object, int], int]
-"""Reads a field after its tag: (data, at, end, object to fill, depth) → position of the next tag."""
+"""A function that reads a field after its tag: (data, offset, end, object to fill, depth) → offset of the next tag."""
 
 MAX_ITEMS, MAX_SCALARS = 10_000, 20_000
 """Maximum number of messages, and of other values, in one list. The limits are the same as for JSON."""
 
-# How the loop reads a field. _OTHER: it calls the field's FieldReader.
+# The ways in which the loop reads a field. For _OTHER, it calls the field's FieldReader.
 _STRING, _MESSAGE, _INT, _BOOLEAN, _OTHER = range(5)
 _Entries = dict[int, tuple[int, str, Any, bool]]
 """Tag → (how it is read, name, the function that reads or converts it, whether a zero value is left out)."""
@@ -75,12 +75,13 @@ _readers: dict[str, Reader] = {}
 
 
 def reader(name: str) -> Reader:
-    """The reader of the message `name`. Also builds the readers of the messages in its fields."""
+    """Returns the cached reader of the message `name`. Also builds the readers of the messages in its fields."""
     found = _readers.get(name)
     if found is None:
         fields = fields_of(name)
         entries: _Entries = {}
-        found = _readers[name] = _reader(entries, fields)  # before its entries: fields may contain the message itself
+        # The reader is cached before its entries are filled, because messages can be recursive.
+        found = _readers[name] = _reader(entries, fields)
         _fill(entries, fields)
     return found
 
@@ -148,7 +149,7 @@ def _reader(entries: _Entries, fields: tuple[WireField, ...]) -> Reader:
 
 
 def _entries(field: WireField) -> list[tuple[int, tuple[int, str, Any, bool]]]:
-    """The entries of one field. A list of numbers has two, because it may be packed."""
+    """Returns the dispatch entries of one field. A list of numbers has two, because it may be packed."""
     kind = field.type
     length, number = field.number << 3 | BYTES, field.number << 3 | VARINT
     if field.inline:
@@ -205,7 +206,7 @@ def _single(field: WireField, read_value: ValueReader) -> FieldReader:
 
 def _list(name: str, kind: str) -> FieldReader:
     read_value = _value_reader(kind)
-    most = MAX_SCALARS if kind in _VALUE_READERS else MAX_ITEMS
+    limit = MAX_SCALARS if kind in _VALUE_READERS else MAX_ITEMS
 
     def step(data: bytes, at: int, end: int, obj: Object, depth: int) -> int:
         at, stop = read_length(data, at, end)
@@ -213,10 +214,10 @@ def _list(name: str, kind: str) -> FieldReader:
         items = obj.get(name)
         if items is None:
             obj[name] = [value]
-        elif len(items) < most:
+        elif len(items) < limit:
             items.append(value)
         else:
-            raise ProtobufError(f"{name} has more than {most} items")
+            raise ProtobufError(f"{name} has more than {limit} items")
         return stop
 
     return step
@@ -237,7 +238,7 @@ def _numbers(name: str, convert: Callable[[int], Any], *, packed: bool) -> Field
 
 
 def _map(name: str, kind: str) -> FieldReader:
-    """A map is a list of messages with a key (1) and a value (2). Either may be missing."""
+    """Returns the reader of a map: a list of messages with a key (1) and a value (2). Either may be missing."""
     read_value = _value_reader(kind)
 
     def step(data: bytes, at: int, end: int, obj: Object, depth: int) -> int:
@@ -273,7 +274,7 @@ def _double(field: WireField) -> FieldReader:
             raise unexpected_end()
         (value,) = struct.unpack_from("<d", data, at)
         if value != value or value in (float("inf"), float("-inf")):
-            raise ProtobufError("proto: a number that JSON cannot say")
+            raise ProtobufError("proto: a number that JSON cannot represent")
         obj[name] = int(value) if value.is_integer() and abs(value) < 2**53 else value
         return at + 8
 
@@ -327,7 +328,7 @@ _read_int_or_string = _reader_of(
 
 
 def _quantity(data: bytes, at: int, end: int, depth: int) -> str:
-    """A message with one string field. Nearly always it has no other bytes, and is then read directly."""
+    """Reads a Quantity, a message with one string field. The fast path handles a message without other bytes."""
     size = end - at - 2
     if 0 <= size < 128 and data[at] == 0x0A and data[at + 1] == size:
         return _canonical(data[at + 2 : end])
@@ -344,8 +345,8 @@ def _canonical(text: bytes) -> str:
         raise ProtobufError(str(problem)) from None
 
 
-def _time_parts(data: bytes, at: int, end: int, depth: int) -> tuple[int, int] | None:
-    """(seconds, nanoseconds); None for the zero time, which Go writes as an empty message."""
+def _read_timestamp(data: bytes, at: int, end: int, depth: int) -> tuple[int, int] | None:
+    """Reads (seconds, nanoseconds). Returns None for the zero time, which Go writes as an empty message."""
     if at == end:
         return None
     obj: Object = {}
@@ -357,8 +358,8 @@ def _time_parts(data: bytes, at: int, end: int, depth: int) -> tuple[int, int] |
 
 
 def _time(data: bytes, at: int, end: int, depth: int) -> str | None:
-    parts = _time_parts(data, at, end, depth)
-    return None if parts is None else _format_seconds(parts[0])
+    timestamp = _read_timestamp(data, at, end, depth)
+    return None if timestamp is None else _format_seconds(timestamp[0])
 
 
 @lru_cache(maxsize=1024)
@@ -367,10 +368,10 @@ def _format_seconds(seconds: int) -> str:
 
 
 def _micro_time(data: bytes, at: int, end: int, depth: int) -> str | None:
-    parts = _time_parts(data, at, end, depth)
-    if parts is None:
+    timestamp = _read_timestamp(data, at, end, depth)
+    if timestamp is None:
         return None
-    return f"{_format_seconds(parts[0])[:-1]}.{parts[1] // 1000:06}Z"
+    return f"{_format_seconds(timestamp[0])[:-1]}.{timestamp[1] // 1000:06}Z"
 
 
 def _int_or_string(data: bytes, at: int, end: int, depth: int) -> int | str:
@@ -384,7 +385,7 @@ def _int_or_string(data: bytes, at: int, end: int, depth: int) -> int | str:
 
 
 def _raw(data: bytes, at: int, end: int, depth: int) -> Any:
-    """A message with one field of JSON (RawExtension, FieldsV1, JSON). None if it is empty."""
+    """Reads a message with one field of JSON (RawExtension, FieldsV1, JSON). Returns None if it is empty."""
     found = b""
     while at < end:
         tag, at = read_varint(data, at)
@@ -402,7 +403,7 @@ def _raw(data: bytes, at: int, end: int, depth: int) -> Any:
 
 
 def _wrapped(data: bytes, at: int, end: int, depth: int) -> list[str]:
-    """A message with one field, a list of strings."""
+    """Reads a message whose only field is a list of strings."""
     items = []
     while at < end:
         tag, at = read_varint(data, at)
@@ -415,7 +416,7 @@ def _wrapped(data: bytes, at: int, end: int, depth: int) -> list[str]:
 
 
 def _schema_or(number: int, other: WireField, choose: Callable[[Object], Any]) -> ValueReader:
-    """A message with either a JSON schema, in the field `number`, or a value of another type, in the field `other`."""
+    """Returns the reader of a union: a JSON schema in the field `number`, or another type in the field `other`."""
     schema = WireField("schema", number, "apiextensions.v1.JSONSchemaProps", False, False)
     entries: _Entries = {}
     read = _reader(entries, (schema, other))

@@ -3,9 +3,9 @@
     body = encode_message("core.v1.Pod", pod)       # without apiVersion and kind, which are in the envelope
 
 Fields that the message does not have are left out. The fields are in the order of the object, not of their numbers; protobuf
-allows that. Objects come from the store and are valid, so a value of a wrong type is a bug and raises any exception.
+allows that. Objects come from the store and are valid, so a type mismatch is a bug and may raise any exception.
 
-Scalar fields mostly have one of a few values ("Always", 30, "TCP"). So each scalar field keeps the encoded bytes of the first
+Scalar fields mostly have one of a few values ("Always", 30, "TCP"). So each scalar field caches the encoded bytes of the first
 values that it wrote, including the tag, and most of an object is looked up instead of encoded.
 
 Upstream: the generated Marshal methods in k8s.io/api (generated.pb.go).
@@ -27,9 +27,9 @@ from kvcluster.encoding.varints import encode_varint
 
 Chunks = list[bytes]
 Put = Callable[[Any, Chunks], None]
-"""Appends an encoded field, with its tag, to the chunks: (value, chunks)."""
+"""A function that appends an encoded field, with its tag, to the chunks: (value, chunks)."""
 Body = Callable[[Any], bytes]
-"""Encodes a value, without tag and length."""
+"""A function that encodes a value, without tag and length."""
 
 
 def encode_message(name: str, obj: Object) -> bytes:
@@ -37,22 +37,22 @@ def encode_message(name: str, obj: Object) -> bytes:
     return writer(name)(obj)
 
 
-_KEPT = 128
-"""How many encoded values a scalar field caches, and the maximum length of a cached value in characters."""
+_CACHE_LIMIT = 128
+"""The number of encoded values that a scalar field caches, and their maximum length in characters."""
 _Entry = tuple[dict[Any, bytes] | None, Put]
-"""(encoded fields by value, None for a field that is not a scalar; the function that encodes the field)"""
+"""A field's cache of encoded values (None unless it is a scalar), and the function that encodes it."""
 _writers: dict[str, Body] = {}
 
 
 def writer(name: str) -> Body:
-    """The encoder of the message `name`. Also builds the encoders of the messages in its fields."""
+    """Returns the cached encoder of the message `name`. Also builds the encoders of the messages in its fields."""
     found = _writers.get(name)
     if found is None:
         fields = fields_of(name)
         entries: dict[str, _Entry] = {}
         inlines: list[tuple[int, Body]] = []
         has_inlines = any(field.inline for field in fields)
-        # Before its fields are known, because they may contain the message itself.
+        # The encoder is cached before its fields are built, because messages can be recursive.
         found = _writers[name] = _writer(entries, inlines if has_inlines else None)
         entries.update((field.name, _entry(field)) for field in fields if not field.inline)
         inlines += [(field.number, writer(field.type)) for field in fields if field.inline]
@@ -68,24 +68,24 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
             entry = find(key)
             if entry is None or value is None:
                 continue
-            kept, put = entry
-            if kept is None:
+            cache, put = entry
+            if cache is None:
                 put(value, chunks)
                 continue
-            written = kept.get(value)
+            written = cache.get(value)
             if written is not None:
                 chunks.append(written)
                 continue
             begin = len(chunks)
             put(value, chunks)
-            if len(kept) < _KEPT and (type(value) is not str or len(value) < _KEPT):
-                kept[value] = b"".join(chunks[begin:])
+            if len(cache) < _CACHE_LIMIT and (type(value) is not str or len(value) < _CACHE_LIMIT):
+                cache[value] = b"".join(chunks[begin:])
         return b"".join(chunks)
 
     def write_with_inlines(obj: Object) -> bytes:
         chunks = [write(obj)]
         for number, inner in inlines or ():
-            body = inner(obj)  # it encodes only the fields that it knows
+            body = inner(obj)  # it encodes only its own fields
             if body:
                 chunks.append(delimited(number, body))
         return b"".join(chunks)
@@ -177,7 +177,7 @@ def _put_map(number: int, make: Body) -> Put:
 
 
 def _put_string_map(number: int) -> Put:
-    """A map from strings to strings, such as labels."""
+    """Returns the encoder of a map from strings to strings, such as labels."""
     heads, tag = heads_of(number), tag_of(number, BYTES)
     key_heads, value_heads = heads_of(1), heads_of(2)
     slow = _put_map(number, str.encode)
@@ -200,7 +200,7 @@ def _put_string_map(number: int) -> Put:
 
 
 def body_of(kind: str) -> Body:
-    """The function that encodes the values of a type."""
+    """Returns the function that encodes the values of a type."""
     found = _BODIES.get(kind)
     return found if found is not None else writer(kind)
 
@@ -241,7 +241,7 @@ def _schema(obj: Object) -> bytes:
 
 
 def _schema_or_list(item_body: Body) -> Body:
-    """Encodes either a JSON schema or a list of items."""
+    """Returns an encoder for either a JSON schema or a list of items."""
 
     def body(value: Any) -> bytes:
         if isinstance(value, list):

@@ -19,36 +19,38 @@ from kvcluster.encoding.varints import encode_varint, read_varint
 
 MAGIC = b"k8s\x00"
 MEDIA_TYPE = "application/vnd.kubernetes.protobuf"
-_MAGIC_TEXT = "[107 56 115 0]"
+_MAGIC_IN_ERRORS = "[107 56 115 0]"
 
 
 class Envelope(NamedTuple):
-    """api_version and kind may be empty."""
+    """A decoded runtime.Unknown. `api_version` and `kind` may be empty."""
 
     api_version: str
     kind: str
     message: bytes
 
 
-_END = b"\x1a\x00\x22\x00"
+_TRAILER = b"\x1a\x00\x22\x00"
 
 
 def wrap(api_version: str, kind: str, message: bytes) -> bytes:
-    return b"".join((_begin(api_version, kind, len(message)), message, _END))
+    return b"".join((_header(api_version, kind, len(message)), message, _TRAILER))
 
 
-def _begin(api_version: str, kind: str, size_bytes: int) -> bytes:
-    """An envelope up to its message. size_bytes: of the message."""
+def _header(api_version: str, kind: str, size_bytes: int) -> bytes:
+    """Returns the bytes of an envelope that precede a message of `size_bytes`."""
     type_meta = delimited(1, api_version.encode()) + delimited(2, kind.encode())
     return b"".join((MAGIC, delimited(1, type_meta), tag_of(2, BYTES), encode_varint(size_bytes)))
 
 
 def open_envelope(data: bytes) -> Envelope:
-    """Raises ProtobufError."""
+    """Parses an envelope. Raises ProtobufError."""
     if not data:
         raise ProtobufError("empty data")
     if not data.startswith(MAGIC):
-        raise ProtobufError(f"provided data does not appear to be a protobuf message, expected prefix {_MAGIC_TEXT}")
+        raise ProtobufError(
+            f"provided data does not appear to be a protobuf message, expected prefix {_MAGIC_IN_ERRORS}"
+        )
     try:
         return _open(data)
     except IndexError:
@@ -97,7 +99,7 @@ def decode_object(message_name: str, data: bytes) -> dict[str, Any]:
 
 
 def encode_list(api_version: str, kind: str, metadata: dict[str, Any], messages: Iterable[bytes]) -> bytes:
-    """A list in its envelope. messages: the encoded items."""
+    """Encodes a list in its envelope. `messages` are the encoded items."""
     items = encode_items(messages)
     head, tail = frame_list(api_version, kind, metadata, len(items))
     return b"".join((head, items, tail))
@@ -109,12 +111,12 @@ def encode_items(messages: Iterable[bytes]) -> bytes:
 
 
 def frame_list(api_version: str, kind: str, metadata: dict[str, Any], items_bytes: int) -> tuple[bytes, bytes]:
-    """The bytes before and after the items of a list. items_bytes: the length of all encoded items."""
+    """Returns the bytes before and after the items of a list. `items_bytes` is the length of all encoded items."""
     own = delimited(1, encode_message("meta.v1.ListMeta", metadata))
-    return _begin(api_version, kind, len(own) + items_bytes) + own, _END
+    return _header(api_version, kind, len(own) + items_bytes) + own, _TRAILER
 
 
 def watch_frame(type_: str, enveloped: bytes) -> bytes:
-    """One event of a watch. type_: ADDED, MODIFIED, …; enveloped: the object in its envelope."""
+    """Encodes one watch event. `type_` is ADDED, MODIFIED, …, and `enveloped` is the object in its envelope."""
     event = delimited(1, type_.encode()) + delimited(2, delimited(1, enveloped))
     return len(event).to_bytes(4, "big") + event

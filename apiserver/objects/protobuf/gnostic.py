@@ -10,6 +10,8 @@ type is a scalar, the name of a table, a list `[T]`, or
 
 Extensions (`x-…`) are written as {1: name, 2: any} to the field `x-` of the table. The numbers come from gnostic's
 OpenAPIv2.proto and OpenAPIv3.proto.
+
+Upstream: github.com/google/gnostic-models (openapiv2, openapiv3).
 """
 
 from __future__ import annotations
@@ -114,7 +116,13 @@ def encode_openapi_v3(document: dict[str, Any]) -> bytes:
 
 
 class _Writer:
-    """Encodes one document. choices: functions for types that are one of several messages. inner: the type of a nested schema."""
+    """Encodes one document.
+
+    Args:
+        tables: The fields of each message.
+        choices: The encoders of types that are one of several messages (oneof).
+        inner: The type of a nested schema.
+    """
 
     def __init__(
         self,
@@ -134,10 +142,10 @@ class _Writer:
         puts = self._puts.get(name)
         if puts is None:
             puts = self._puts[name] = {
-                field: self._put(text) for field, text in self._tables[name].items() if field != "x-"
+                field: self._put(entry) for field, entry in self._tables[name].items() if field != "x-"
             }
         chunks: list[bytes] = []
-        others = puts.get("*")
+        wildcard = puts.get("*")
         extension = self._tables[name].get("x-")
         for key, value in obj.items():
             put = puts.get(key)
@@ -145,14 +153,14 @@ class _Writer:
                 put(value, chunks)
             elif extension and key[:2] == "x-":
                 chunks.append(delimited(int(extension), delimited(1, key.encode()) + delimited(2, _any(value))))
-            elif others is not None:
-                others((key, value), chunks)
+            elif wildcard is not None:
+                wildcard((key, value), chunks)
         return b"".join(chunks)
 
-    def _put(self, text: str) -> Put:
-        """The function that writes a field. text: its entry in the table."""
-        number_text, _, kind = text.partition(" ")
-        number = int(number_text)
+    def _put(self, entry: str) -> Put:
+        """Returns the function that writes a field, given its entry in the table."""
+        digits, _, kind = entry.partition(" ")
+        number = int(digits)
         if kind in ("boolean", "int64"):
             tag = tag_of(number, VARINT)
             return lambda value, chunks: chunks.append(tag + encode_varint(int(value)))
@@ -170,7 +178,7 @@ class _Writer:
         return put
 
     def _body(self, kind: str) -> Callable[[Any], bytes]:
-        """The function that encodes the values of a type, without tag and length."""
+        """Returns the function that encodes the values of a type, without tag and length."""
         if kind in _BODIES:
             return _BODIES[kind]
         if kind == "schema-or-boolean":
@@ -201,7 +209,7 @@ def _any(value: Any) -> bytes:
 
 
 def _scalar(value: Any) -> bytes:
-    """A default value. Empty for a list or an object, which this type cannot hold."""
+    """Encodes a default value. The result is empty for a list or an object, which this type cannot hold."""
     if isinstance(value, bool):
         return tag_of(2, VARINT) + encode_varint(int(value))
     if isinstance(value, int | float):

@@ -11,6 +11,8 @@ A field has a number and a type. The type is a scalar (string, bytes, boolean, i
 differently (quantity, time, microtime, int-or-string, raw, wrapped, schema-or-…), the name of a message, a list `[T]`, or a map
 `{T}` with string keys. `?`: Go always writes the field, and a zero value means that JSON leaves it out. `inline T`: in JSON the
 fields of T are part of the outer object, in protobuf they are a message of their own; the field's name is not used.
+
+Upstream: the generated.proto files of k8s.io/api.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ class WireField(NamedTuple):
 
 @lru_cache(maxsize=1)
 def messages() -> dict[str, dict[str, str]]:
-    """The table: {message: {field: "number type"}}."""
+    """Returns the table: {message: {field: "number type"}}."""
     loaded: dict[str, dict[str, str]] = orjson.loads(
         files("apiserver.objects.protobuf").joinpath("messages.json").read_bytes()
     )["messages"]
@@ -52,12 +54,12 @@ def has_message(name: str) -> bool:
 
 
 def fields_of(name: str) -> tuple[WireField, ...]:
-    """The fields of a message. Raises KeyError for one that is not in the table."""
-    return tuple(_field(field, text) for field, text in messages()[name].items())
+    """Returns the fields of a message. Raises KeyError for one that is not in the table."""
+    return tuple(_field(field, entry) for field, entry in messages()[name].items())
 
 
-def _field(name: str, text: str) -> WireField:
-    number, _, type_ = text.partition(" ")
+def _field(name: str, entry: str) -> WireField:
+    number, _, type_ = entry.partition(" ")
     inline = type_.startswith("inline ")
     drops_zero = type_.endswith("?")
     return WireField(name, int(number), type_.removeprefix("inline ").removesuffix("?"), drops_zero, inline)

@@ -2,6 +2,8 @@
 
 The bytes come from clients, so every length is checked against the end of the message that contains it. Error messages are those
 of Kubernetes' generated Go code.
+
+Upstream: google.golang.org/protobuf/encoding/protowire.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ END_GROUP = 4
 FIXED32 = 5
 
 MAX_DEPTH = 100
-"""How deep messages may be nested. Only JSON schemas nest without a limit of their own."""
+"""The maximum nesting depth of messages. Only JSON schemas are recursive."""
 
 
 class ProtobufError(ValueError):
@@ -36,7 +38,7 @@ def too_deep() -> ProtobufError:
 
 
 def read_length(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """(begin, end) of a length-delimited value. Raises ProtobufError."""
+    """Reads a length prefix, and returns the value's (begin, end) offsets. Raises ProtobufError."""
     size = data[at]
     at += 1
     if size >= 128:
@@ -80,7 +82,7 @@ def tag_of(number: int, wire_type: int) -> bytes:
 
 
 def heads_of(number: int) -> list[bytes]:
-    """The tag and length before a value, for each length from 0 to 127."""
+    """Returns the encoded tag and length for each length from 0 to 127."""
     tag = tag_of(number, BYTES)
     return [tag + encode_varint(length) for length in range(128)]
 

@@ -34,7 +34,7 @@ from apiserver.objects.meta import (
     decode_yaml,
     encode,
     forbidden,
-    go_text,
+    go_format,
     json_patch,
     merge_patch,
     missing,
@@ -63,7 +63,7 @@ MAX_QUOTED_CHARS = 10_000
 
 
 class WriteParameters(NamedTuple):
-    """The options of a write. field_validation: what to do about unknown and duplicate fields: Ignore, Warn or Strict."""
+    """The options of a write. `field_validation` (Ignore, Warn or Strict) handles unknown and duplicate fields."""
 
     write: WriteOptions
     field_validation: str
@@ -80,10 +80,10 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
     if manager:
         if len(manager.encode()) > MAX_MANAGER_BYTES:
             found.append(too_long("fieldManager", MAX_MANAGER_BYTES))
-        for place, char in enumerate(manager):
+        for index, char in enumerate(manager):
             if not char.isprintable():
-                why = f"invalid character U+{ord(char):04X} (at position {place})"
-                found.append(invalid_value("fieldManager", manager, why))
+                detail = f"invalid character U+{ord(char):04X} (at position {index})"
+                found.append(invalid_value("fieldManager", manager, detail))
     dry_run = query.get("dryRun", "")
     if dry_run not in ("", "All"):
         found.append(not_supported("dryRun", [dry_run], ("All",)))
@@ -92,9 +92,9 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
         found.append(not_supported("fieldValidation", field_validation, FIELD_VALIDATIONS))
     if found:
         raise invalid("meta.k8s.io", kind, "", found)
-    asks = request.gate.authorizer is not ALWAYS_ALLOW
+    needs_authorization = request.gate.authorizer is not ALWAYS_ALLOW
     # A PUT or an apply of a missing object creates it, which requires the `create` permission.
-    may_create = partial(authorize, request, "create") if asks and request.method != "POST" else None
+    may_create = partial(authorize, request, "create") if needs_authorization and request.method != "POST" else None
     options = WriteOptions(
         dry_run == "All", manager or _default_manager(request), request.user, may_create,
         warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb,
@@ -111,7 +111,7 @@ def _default_manager(request: Request) -> str:
 
 
 def patch_options(request: Request, patch: str) -> WriteParameters:
-    """Reads the options of a patch. patch: its type, see `patch_type`."""
+    """Parses the options of a patch. `patch` is the result of `patch_type`."""
     causes = []
     if patch == "apply":
         if not request.query.get("fieldManager"):
@@ -153,7 +153,7 @@ def patch_type(content_type: str) -> str:
 
 
 def _weight(body: bytes, media: str) -> int:
-    """The cost of decoding a body, as the number of bytes of JSON that take as long."""
+    """Returns the cost of decoding a body, as the equivalent number of bytes of JSON."""
     return yaml_weight(body) if media == YAML else len(body)
 
 
@@ -186,9 +186,10 @@ async def read_object(
 async def read_object_of(
     request: Request, schema_name: str, group: str, field_validation: str, also: tuple[str, ...] = ()
 ) -> Object:
-    """The body of a subresource whose kind is not a served resource, such as a Scale. Raises BadRequest and UnsupportedMediaType.
+    """Decodes the body of a subresource whose kind is not a served resource, such as a Scale.
 
-    schema_name: such as "autoscaling.v1.Scale". also: other versions that are accepted.
+    `schema_name` is a name such as "autoscaling.v1.Scale", and `also` lists other accepted versions. Raises BadRequest
+    or UnsupportedMediaType.
     """
     _, version, kind = schema_name.split(".")
     media = body_media(request.headers.get("content-type", ""))
@@ -207,7 +208,7 @@ async def read_object_of(
 
 
 async def read_delete_options(request: Request) -> Object:
-    """The body of a delete, DeleteOptions; {} if it is empty. Raises BadRequest, UnsupportedMediaType."""
+    """Decodes the DeleteOptions in the body; {} if it is empty. Raises BadRequest or UnsupportedMediaType."""
     if not request.body:
         return {}
     media = body_media(request.headers.get("content-type", ""))
@@ -221,21 +222,26 @@ async def read_delete_options(request: Request) -> Object:
 
 
 def _decode(body: bytes, message: str, kind: str) -> Object:
-    """The object in an envelope (runtime.Unknown), with its apiVersion and kind if the envelope has them. Raises BadRequest."""
+    """Decodes the object in a protobuf envelope (runtime.Unknown). Raises BadRequest.
+
+    The result has apiVersion and kind if the envelope has them.
+    """
     try:
-        opened = open_envelope(body)
+        envelope = open_envelope(body)
     except ProtobufError as error:
-        text = f"the object provided is unrecognized (must be of type {kind}): {error} ({summarize_body(body)})"
-        raise bad_request(text) from None
-    type_meta = {name: value for name, value in (("apiVersion", opened.api_version), ("kind", opened.kind)) if value}
+        description = f"the object provided is unrecognized (must be of type {kind}): {error} ({summarize_body(body)})"
+        raise bad_request(description) from None
+    type_meta = {
+        name: value for name, value in (("apiVersion", envelope.api_version), ("kind", envelope.kind)) if value
+    }
     if type_meta.get("kind", kind) != kind:
         return type_meta  # the caller rejects this type; the message cannot be decoded as `kind`
     try:
-        obj = decode_message(message, opened.message)
+        obj = decode_message(message, envelope.message)
     except ProtobufError as error:
-        version = split_api_version(opened.api_version or "v1")[1]
+        version = split_api_version(envelope.api_version or "v1")[1]
         raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {error}') from None
-    check_objects(obj, len(opened.message) // 2)  # an empty object takes two bytes
+    check_objects(obj, len(envelope.message) // 2)  # an empty object takes two bytes
     return {**type_meta, **obj}
 
 
@@ -269,7 +275,13 @@ def drop_duplicate_owners(obj: Object) -> list[str]:
 
 
 class Patch(NamedTuple):
-    """A patch. apply: returns the patched object. quoted: what an error message quotes; None: the patched object."""
+    """A decoded patch.
+
+    Attributes:
+        apply: Returns the patched object.
+        duplicates: The duplicate fields in the patch.
+        quoted: The value to quote in error messages, or None for the patched object.
+    """
 
     apply: Callable[[Object], Any]
     duplicates: tuple[str, ...]
@@ -279,17 +291,17 @@ class Patch(NamedTuple):
         """The error for a patch whose result is not valid; `error` was raised when the result was decoded."""
         if error.code != 400:
             return error
-        why = error.message.partition(" cannot be handled as a ")[2].partition(": ")[2] or error.message
+        detail = error.message.partition(" cannot be handled as a ")[2].partition(": ")[2] or error.message
         if self.quoted is None:
             shown = encode(self.apply(old)).decode()
         else:
-            shown = go_text(self.quoted)
-            why = getattr(error.__cause__, "converted", why)
-        return invalid("", "", "", [invalid_value("patch", shown[:MAX_QUOTED_CHARS], why)])
+            shown = go_format(self.quoted)
+            detail = getattr(error.__cause__, "converted", detail)
+        return invalid("", "", "", [invalid_value("patch", shown[:MAX_QUOTED_CHARS], detail)])
 
 
 async def read_patch(kind: str, body: bytes, schema: Type | None) -> Patch:
-    """Decodes a patch. kind: "json", "merge" or "strategic". Raises BadRequest for a body that is not such a patch."""
+    """Decodes a patch of the type "json", "merge" or "strategic". Raises BadRequest for an invalid body."""
     return await offload(len(body), _read_patch, kind, body, schema)
 
 
@@ -318,7 +330,7 @@ def _with_integers(value: Any) -> Any:
 
 
 async def read_configuration(request: Request, field_validation: str) -> Object:
-    """The body of a server-side apply, in YAML or JSON. Adds its warnings to those of the request. Raises BadRequest."""
+    """Decodes the YAML or JSON body of a server-side apply. Adds warnings to the request. Raises BadRequest."""
     body = request.body
     config, warnings = await offload(yaml_weight(body), _read_configuration, body, field_validation)
     request.warnings.extend(warnings)
@@ -342,7 +354,7 @@ def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, lis
     if not decoded.lines or field_validation == "Ignore":
         return decoded.obj, []
     if field_validation == "Strict":
-        twice = "".join(f"\n  {line}" for line in decoded.lines)
-        text = f"error converting YAML to JSON: yaml: unmarshal errors:{twice}"
-        raise bad_request(f"error strict decoding YAML: {text}")
+        duplicates = "".join(f"\n  {line}" for line in decoded.lines)
+        description = f"error converting YAML to JSON: yaml: unmarshal errors:{duplicates}"
+        raise bad_request(f"error strict decoding YAML: {description}")
     return decoded.obj, list(decoded.lines)

@@ -36,7 +36,7 @@ from apiserver.errors import (
     too_large,
 )
 from apiserver.objects.kinds import Catalog, Resource, Validator
-from apiserver.objects.meta import LARGE_BYTES, STRICT_TEXTS, Object, deep_copy, format_time, offload
+from apiserver.objects.meta import LARGE_BYTES, STRICT_ERRORS, Object, deep_copy, format_time, offload
 from apiserver.server.admission import (
     CREATE,
     DELETE,
@@ -76,11 +76,11 @@ from kvcluster.timing.clock import Clock
 MAX_CONFLICTS = 100
 NAME_ATTEMPTS = 8
 MANY_LABELS = 1000
-"""An object with more labels is validated in a thread, so that other requests do not wait."""
+"""The number of labels above which an object is validated in a thread, so that other requests do not wait."""
 
 
 FindCauses = Callable[[Object], list[Cause]]
-"""Returns the field errors of an object."""
+"""A function that returns the field errors of an object."""
 
 
 class Reservation:
@@ -93,9 +93,9 @@ class Allocator(Protocol):
     """Reserves shared resources for the objects of one kind, such as the addresses of services."""
 
     def reserve(self, obj: Object, old: Object | None, dry_run: bool) -> AbstractAsyncContextManager[Reservation]:
-        """Sets the reserved values in the object, before it is validated. old: None for a create. Raises StatusError.
+        """Sets the reserved values in the object before validation. `old` is None for a create. Raises StatusError.
 
-        At the end of the context, they are released, unless the object was stored.
+        When the context exits, they are released, unless the object was stored.
         """
         ...
 
@@ -105,7 +105,7 @@ class Allocator(Protocol):
 
 
 class Registry(ServedResources):
-    """Reads and writes the objects of one store. seed: makes uids and generated names reproducible; None: they are random."""
+    """Reads and writes the objects of one store. A `seed` makes UIDs and generated names reproducible."""
 
     def __init__(
         self,
@@ -119,8 +119,8 @@ class Registry(ServedResources):
         self._identities = Identities(seed)
         self._chain = Chain(())
         self._allocators: Mapping[str, Allocator] = {}
-        self._accounts: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by namespace
-        self._turns: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()  # by object
+        self._quota_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by namespace
+        self._update_locks: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()  # by object
         self._leases = Leases(kv, clock, lifetime_s)
         super().__init__(catalog, kv, clock)
 
@@ -129,7 +129,7 @@ class Registry(ServedResources):
     ) -> None:
         """Sets the admission plugins and allocators, which need the registry themselves.
 
-        allocators: by the storage prefix of their resource. lacks: whether a resource has no objects, see Chain.
+        `allocators` are keyed by the storage prefix of their resource. `lacks` is as in Chain.
         """
         self._chain = Chain(plugins, lacks)
         self._allocators = allocators
@@ -138,7 +138,7 @@ class Registry(ServedResources):
         return self._identities.uid(resource, namespace, name)
 
     def renew_admission(self) -> None:
-        """Has to be called when the configuration of webhooks or policies changes."""
+        """Invalidates the cached admission chain. Call it when webhooks or policies change."""
         self._chain.clear()
 
     def has_steps(self, operation: str, resource: Resource) -> bool:
@@ -159,7 +159,7 @@ class Registry(ServedResources):
     async def create(
         self, resource: Resource, namespace: str, obj: Object, options: WriteOptions = WriteOptions()
     ) -> Stored:
-        """Creates an object. obj: the decoded body; it is changed. Raises AlreadyExists, Invalid, Forbidden, BadRequest."""
+        """Creates an object, mutating the decoded body `obj`. Raises AlreadyExists, Invalid, Forbidden or BadRequest."""
         if options.may_create is not None:
             options.may_create()
         metadata = obj["metadata"]
@@ -184,19 +184,19 @@ class Registry(ServedResources):
     async def _try_create(
         self, served: Resource, namespace: str, obj: Object, options: WriteOptions, *, is_unnamed: bool
     ) -> Stored | None:
-        """Returns None if the name exists."""
+        """Makes one attempt to create the object. Returns None if the name exists."""
         resource = served.rules if served.follows_hub else served
         name, now = obj["metadata"].get("name", ""), format_time(self.clock.now_s())
         if resource.is_terminating:
-            why = "create not allowed while custom resource definition is terminating"
-            raise forbidden(resource.group, resource.plural, name, why)
+            message = "create not allowed while custom resource definition is terminating"
+            raise forbidden(resource.group, resource.plural, name, message)
         fill_new(resource, obj, namespace, self._identities.uid(served, namespace, name), now)
         resource.defaults(obj)
         if options.tracks_fields:
             track_create(served, obj, options, now)
         attributes = Attributes(
             operation=CREATE, resource=resource, subresource="", namespace=namespace, name=name, obj=obj, old=None, objects=self,
-            options=options, asked=served, is_unnamed=is_unnamed,
+            options=options, requested=served, is_unnamed=is_unnamed,
         )  # fmt: skip
         steps = self._chain[CREATE, resource, ""]
         await mutate(steps.mutate, attributes)
@@ -220,7 +220,7 @@ class Registry(ServedResources):
     ) -> None:
         """Runs admission for an object that is not stored, such as an Eviction. Plugins may change it.
 
-        operation: "CREATE" or "CONNECT". complete: called after plugins have changed the object, and before they check it.
+        `operation` is "CREATE" or "CONNECT". The callback `complete` runs between the mutating and validating phases.
         Raises Forbidden and the errors of webhooks.
         """
         attributes = Attributes(operation, resource, subresource, namespace, name, obj, None, self, options, resource)
@@ -235,7 +235,9 @@ class Registry(ServedResources):
             await validate(attributes)
 
     def form_new(self, resource: Resource, obj: Object) -> bytes:
-        """The bytes to store for a new object of the server itself. It skips admission and validation, and keeps its status."""
+        """Encodes a new object of the server itself for the store. It skips admission and validation, and keeps its
+        status.
+        """
         now = format_time(self.clock.now_s())
         status = obj.pop("status", None)
         namespace, name = obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
@@ -250,14 +252,14 @@ class Registry(ServedResources):
     # ---- update ----
 
     async def update(self, write: Write) -> Stored:
-        """Returns the updated object. Raises NotFound, Conflict, Invalid, Forbidden, and the errors of `write.change`."""
+        """Updates and returns an object. Raises NotFound, Conflict, Invalid, Forbidden, or errors of `write.change`."""
         resource = write.resource.rules
         namespace = write.namespace
         name = write.name
         stored = await self._try_update(write, await self.get(resource, namespace, name))
         if stored is None:
-            # Updates that lost a conflict are serialized. Otherwise each would retry once for each of the others.
-            async with self._turns.setdefault((resource.storage_prefix, namespace, name), asyncio.Lock()):
+            # Updates that lost a conflict are serialized. Otherwise each would retry once per competing update.
+            async with self._update_locks.setdefault((resource.storage_prefix, namespace, name), asyncio.Lock()):
                 for _ in range(MAX_CONFLICTS):
                     stored = await self._try_update(write, await self.get(resource, namespace, name))
                     if stored is not None:
@@ -267,7 +269,7 @@ class Registry(ServedResources):
         return stored if write.resource.hub is None else await self.view(write.resource, stored)
 
     async def _try_update(self, write: Write, before: Stored) -> Stored | None:
-        """Returns None if another write came first."""
+        """Makes one attempt to update the object. Returns None on a conflict."""
         served = write.resource
         subresource = write.subresource
         options = write.options
@@ -290,7 +292,7 @@ class Registry(ServedResources):
             track_update(served, subresource, obj, old, options, now)
         attributes = Attributes(
             operation=UPDATE, resource=resource, subresource=subresource, namespace=write.namespace, name=write.name, obj=obj,
-            old=old, objects=self, options=options, asked=served,
+            old=old, objects=self, options=options, requested=served,
         )  # fmt: skip
         steps = self._chain[UPDATE, resource, subresource]
         await mutate(steps.mutate, attributes)
@@ -308,9 +310,9 @@ class Registry(ServedResources):
     async def _reserve_and_store(
         self, attributes: Attributes, find_causes: FindCauses, steps: Steps, before: Stored | None = None
     ) -> Stored | None:
-        """The last steps of a create or update. before: the object as it was read; None for a create.
+        """Reserves, validates and stores an object. `before` is the object as it was read, or None for a create.
 
-        Returns None if the name exists, or another write came first.
+        Returns None if the name exists, or on a conflict.
         """
         allocator = self._allocators.get(attributes.resource.storage_prefix)
         if allocator is None:
@@ -333,8 +335,8 @@ class Registry(ServedResources):
         if causes:
             raise invalid(resource.stored.group, resource.kind, attributes.name, causes)
         if resource.warn is not None and not attributes.subresource:
-            for text in resource.warn(obj, attributes.old):
-                attributes.options.warn(text)
+            for warning in resource.warn(obj, attributes.old):
+                attributes.options.warn(warning)
         for validate in steps.validate:
             await validate(attributes)
         if steps.account:
@@ -353,7 +355,7 @@ class Registry(ServedResources):
             return await self._store(attributes, before)
         namespace, name = attributes.namespace, attributes.name
         # The lock avoids conflicts between the writes of this server.
-        async with self._accounts.setdefault(namespace, asyncio.Lock()):
+        async with self._quota_locks.setdefault(namespace, asyncio.Lock()):
             for _ in range(MAX_CONFLICTS):
                 stored = await self._store(attributes, before, await self._companions(attributes, steps))
                 if stored is not None or before is not None:
@@ -368,7 +370,9 @@ class Registry(ServedResources):
     async def _store(
         self, attributes: Attributes, before: Stored | None, also: Sequence[Replacement] = ()
     ) -> Stored | None:
-        """Stores a new or changed object, unless it is a dry run or nothing has changed. Removes one without finalizers left."""
+        """Stores a new or changed object, unless it is a dry run or a no-op. Removes a deleted object without
+        finalizers.
+        """
         resource, namespace, name = attributes.resource, attributes.namespace, attributes.name
         options = attributes.options
         assert isinstance(options, WriteOptions)
@@ -406,12 +410,12 @@ class Registry(ServedResources):
     async def delete(
         self, resource: Resource, namespace: str, name: str, options: DeleteOptions
     ) -> tuple[Stored, bool]:
-        """Returns the object and whether it was removed. Raises NotFound, Conflict, Forbidden."""
+        """Deletes an object. Returns it and whether it was removed. Raises NotFound, Conflict or Forbidden."""
         stored, is_gone = await self._delete(resource, namespace, name, options)
         return await self.view(resource, stored), is_gone
 
     async def _delete(self, served: Resource, namespace: str, name: str, options: DeleteOptions) -> tuple[Stored, bool]:
-        """Like `delete`, but returns the object in the storage version."""
+        """Works like `delete`, but returns the object in the storage version."""
         resource = served.stored
         store = self.store(resource)
         marked: Stored | None = None
@@ -482,7 +486,7 @@ class Registry(ServedResources):
         needs_owners: bool,
         also: Sequence[Replacement] = (),
     ) -> Stored | None:
-        """Stores `obj`, which nobody may change after that. Returns None if `old`, or one of the other objects, has changed.
+        """Stores `obj`, which is read-only afterwards. Returns None if `old`, or one of the other objects, has changed.
 
         Writes an object that is too large for the store without its managedFields, unless it `needs_owners`.
         Raises RequestEntityTooLarge.
@@ -504,14 +508,14 @@ class Registry(ServedResources):
             return await self._write(resource, namespace, name, old, obj, needs_owners=True, also=also)
         finally:
             if cache is not None:
-                cache.expect_no_more(key)
+                cache.cancel_expected(key)
         if stored is None:
             return None
         return stored if cache is None else cache.add(stored, obj)
 
 
 def _change(write: Write, old: Object, shares_fields: bool) -> Object:
-    """The changed object. It shares with the old one only fields that the next steps do not change in place."""
+    """Applies the change. The result shares with the old object only fields that later steps do not mutate."""
     obj = write.change(old)
     if not shares_fields:
         own(obj, old)
@@ -522,9 +526,9 @@ def _change(write: Write, old: Object, shares_fields: bool) -> Object:
 
 def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Object) -> None:
     """Restores the fields that an update of the object or of this subresource may not change."""
-    part = resource.subresource_strategies.get(subresource)
-    if part is not None:
-        part.prepare(obj, old)
+    strategy = resource.subresource_strategies.get(subresource)
+    if strategy is not None:
+        strategy.prepare(obj, old)
     elif subresource == "status":
         resource.prepare_status_update(obj, old)
     else:
@@ -534,31 +538,31 @@ def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Obje
 def _causes_of_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
     """The field errors of an updated object. `is_checked` is as in Stored."""
     resource = write.resource.rules
-    causes = _compare(write, old, is_checked, obj)
+    causes = _validate_update(write, old, is_checked, obj)
     if causes and not resource.is_custom:
-        # Another version of Kubernetes may have stored the object, without defaults that `obj` has. They are no change.
+        # Another version of Kubernetes may have stored the object, without defaults that `obj` has. They are not a change.
         known = deep_copy(old)
         resource.defaults(known)
         if known != old:
-            return _compare(write, known, is_checked, obj)
+            return _validate_update(write, known, is_checked, obj)
     return causes
 
 
 def _new_causes(find_causes: Callable[[Object], Causes], obj: Object, old: Object) -> list[Cause]:
-    """Without the addresses that older versions have accepted, if they are unchanged."""
+    """Returns the field errors, except for unchanged addresses that older versions have accepted."""
     causes = [*find_causes(obj)]
-    if any(cause.message.endswith(STRICT_TEXTS) for cause in causes):
-        known = {cause.message for cause in find_causes(old) if cause.message.endswith(STRICT_TEXTS)}
+    if any(cause.message.endswith(STRICT_ERRORS) for cause in causes):
+        known = {cause.message for cause in find_causes(old) if cause.message.endswith(STRICT_ERRORS)}
         return [cause for cause in causes if cause.message not in known]
     return causes
 
 
-def _compare(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
+def _validate_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
     """Validates an update. Unchanged fields are not validated again."""
     resource, subresource = write.resource.rules, write.subresource
-    part = resource.subresource_strategies.get(subresource)
-    if part is not None:
-        return resource.validate(obj) + part.validate_update(obj, old)
+    strategy = resource.subresource_strategies.get(subresource)
+    if strategy is not None:
+        return resource.validate(obj) + strategy.validate_update(obj, old)
     if resource.validate_change is not None:
         return [*resource.validate_change(obj, old)]
     validate = resource.validate

@@ -18,7 +18,12 @@ from apiserver.objects.meta.cel.errors import CompileError, CostError, Evaluatio
 from apiserver.objects.meta.cel.estimator import estimate_cost
 from apiserver.objects.meta.cel.functions.authorization import CelAuthorizer, CheckResult, ResourceCheck
 from apiserver.objects.meta.cel.functions.quantities import Quantity, Semver
-from apiserver.objects.meta.cel.functions.times import duration_text, parse_span, parse_timestamp, timestamp_text
+from apiserver.objects.meta.cel.functions.times import (
+    format_cel_duration,
+    format_timestamp,
+    parse_cel_duration,
+    parse_timestamp,
+)
 from apiserver.objects.meta.cel.parser import BIND
 from apiserver.objects.meta.cel.program import (
     MAX_CALL_COST,

@@ -1,7 +1,9 @@
 """Dispatches calls of CEL functions and operators.
 
 The overload is selected by the classes of the arguments, and cached for them. This module also implements the operators that
-compare values or look into lists and maps.
+compare values or index lists and maps.
+
+Upstream: cel-go's package interpreter.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from apiserver.objects.meta.cel.functions.declaring import Overload
 from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, Uint, class_type, equal, no_overload
 
 Step = Callable[[Evaluation], Any]
-"""Returns the value of a node."""
+"""A compiled node: a closure that returns the node's value."""
 
 
 def build_call(node: nodes.Call, operands: list[Step]) -> Step:
@@ -53,26 +55,27 @@ def _operation(operands: list[Step], overloads: list[Overload]) -> Step:
 
 
 class _Invocation:
-    """Calls the overload that fits the arguments.
+    """Calls the overload that matches the arguments.
 
-    plain: the functions that have a constant cost and do not need the Evaluation, by argument classes.
+    Attributes:
+        plain: The functions that have a constant cost and do not need the Evaluation, by argument classes.
     """
 
     __slots__ = ("_known", "_overloads", "plain")
 
     def __init__(self, overloads: list[Overload]) -> None:
         self._overloads = overloads
-        self._known: dict[tuple[type, ...], Overload] = {}
+        self._cache: dict[tuple[type, ...], Overload] = {}
         self.plain: dict[tuple[type, ...], Callable[..., Any]] = {}
 
     def __call__(self, run: Evaluation, values: list[Any]) -> Any:
-        kinds = tuple([value.__class__ for value in values])
-        overload = self._known.get(kinds) or self._find(kinds)
+        classes = tuple([value.__class__ for value in values])
+        overload = self._cache.get(classes) or self._find(classes)
         run.left -= 1
         try:
             if overload.cost is not None:
                 run.spend(overload.cost(*values))
-            return overload.call(run, *values) if overload.sees_run else overload.call(*values)
+            return overload.call(run, *values) if overload.needs_evaluation else overload.call(*values)
         except EvaluationError:
             raise
         except TypeError:
@@ -80,12 +83,12 @@ class _Invocation:
         except (ValueError, ArithmeticError) as error:
             raise EvaluationError(str(error)) from None
 
-    def _find(self, kinds: tuple[type, ...]) -> Overload:
+    def _find(self, classes: tuple[type, ...]) -> Overload:
         for overload in self._overloads:
-            if overload.takes(kinds):
-                self._known[kinds] = overload
-                if overload.cost is None and not overload.sees_run:
-                    self.plain[kinds] = overload.call
+            if overload.takes(classes):
+                self._cache[classes] = overload
+                if overload.cost is None and not overload.needs_evaluation:
+                    self.plain[classes] = overload.call
                 return overload
         raise no_overload()
 
@@ -98,14 +101,14 @@ def check_key(value: Any) -> Any:
 
 
 def no_item(value: Any, key: Any) -> EvaluationError:
-    """Values without fields, such as null and strings, are like empty maps."""
+    """Returns the error for a failed lookup. Values without fields, such as null and strings, count as empty maps."""
     if value.__class__ is list:
         return EvaluationError(f"unsupported index type '{class_type(key.__class__)}' in list")
     return EvaluationError(f"no such key: {key}")
 
 
 def find_item(value: Any, key: Any) -> Optional:
-    """The field or item as an optional."""
+    """Returns the field or item as an optional."""
     if value.__class__ is Optional:
         if value is NONE:
             return NONE

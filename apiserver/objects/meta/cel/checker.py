@@ -44,13 +44,13 @@ TYPE_NAMES: dict[str, CelType] = {
 }  # fmt: skip
 
 MAX_DOTS = 2
-"""The dots in the longest name, google.protobuf.Timestamp."""
+"""The number of dots in the longest name, google.protobuf.Timestamp."""
 
 Structs = Callable[[str], StructType | None]
 
 
 class Checker:
-    """Checks one expression. variables: their types by name. structs: finds the type of `Name{…}`."""
+    """Type-checks one expression. `variables` maps names to types, and `structs` resolves the type of `Name{…}`."""
 
     def __init__(self, source: str, functions: Functions, variables: Mapping[str, CelType], structs: Structs) -> None:
         self._source = source
@@ -71,8 +71,8 @@ class Checker:
             node.type = DYN
         return node.type
 
-    def _fail(self, node: Expr, why: str) -> NoReturn:
-        raise CompileError(why, self._source, node.at)
+    def _fail(self, node: Expr, message: str) -> NoReturn:
+        raise CompileError(message, self._source, node.at)
 
     def _literal(self, node: nodes.Literal) -> CelType:
         return class_type(type(node.value))
@@ -111,8 +111,8 @@ class Checker:
         path = dotted_name(node.target) if node.target is not None else ""
         if path and path.partition(".")[0] not in self._scope and f"{path}.{node.name}" in self._functions:
             node.name, node.target = f"{path}.{node.name}", None
-        parts = node.arguments if node.target is None else [node.target, *node.arguments]
-        types = [self._mixed(part) if node.name == "format" else self.check(part) for part in parts]
+        operands = node.arguments if node.target is None else [node.target, *node.arguments]
+        types = [self._mixed(operand) if node.name == "format" else self.check(operand) for operand in operands]
         declared = self._functions.get(node.name)
         if declared is None:
             self._fail(node, f"undeclared reference to '{node.name}' (in container '')")
@@ -130,7 +130,7 @@ class Checker:
         return results[0] if all(result == results[0] for result in results) else DYN
 
     def _mixed(self, node: Expr) -> CelType:
-        """The type of an argument of `format`, whose list may have items of different types."""
+        """Returns the type of an argument of `format`, whose list may have items of different types."""
         if not isinstance(node, nodes.Items):
             return self.check(node)
         for item, _ in node.items:
@@ -145,34 +145,34 @@ class Checker:
         return BOOL
 
     def _choice(self, node: nodes.Choice) -> CelType:
-        types = [self.check(part) for part in (node.condition, node.yes, node.no)]
+        types = [self.check(operand) for operand in (node.condition, node.yes, node.no)]
         result = _join(types[1], types[2])
         if result is None or types[0] not in (BOOL, DYN):
             applied = ", ".join(map(str, types))
             self._fail(node, f"found no matching overload for '_?_:_' applied to '({applied})'")
         return result
 
-    def _one_type(self, parts: list[tuple[Expr, bool]]) -> CelType:
-        """The common type of the items of a literal. parts: (item, whether it is optional)."""
+    def _common_type(self, operands: list[tuple[Expr, bool]]) -> CelType:
+        """Returns the common type of the items of a literal, which are given as (item, whether it is optional)."""
         found: CelType | None = None
-        for part, is_optional in parts:
-            type_ = self.check(part)
+        for operand, is_optional in operands:
+            type_ = self.check(operand)
             if is_optional and type_.name == OPTIONAL:
                 type_ = type_.parameters[0]
             joined = type_ if found is None else _join(found, type_)
             if joined is None:
-                self._fail(part, f"expected type '{found}' but found '{type_}'")
+                self._fail(operand, f"expected type '{found}' but found '{type_}'")
             found = joined
         return found or DYN
 
     def _items(self, node: nodes.Items) -> CelType:
-        return CelType(LIST, self._one_type(node.items))
+        return CelType(LIST, self._common_type(node.items))
 
     def _entries(self, node: nodes.Entries) -> CelType:
-        keys = self._one_type([(key, False) for key, _, _ in node.entries])
+        keys = self._common_type([(key, False) for key, _, _ in node.entries])
         if keys.parameters:  # the size of such types could double with each level
             self._fail(node, f"unsupported key type: {keys}")
-        return CelType(MAP, keys, self._one_type([(value, is_optional) for _, value, is_optional in node.entries]))
+        return CelType(MAP, keys, self._common_type([(value, is_optional) for _, value, is_optional in node.entries]))
 
     def _struct(self, node: nodes.Struct) -> CelType:
         struct = self._structs(node.name)
@@ -188,8 +188,8 @@ class Checker:
                 self._fail(value, f"expected type of field '{name}' is '{wanted}' but provided type is '{found}'")
         return struct
 
-    def _inside(self, body: Expr, variables: Mapping[str, CelType]) -> CelType:
-        """The type of an expression in which more variables exist."""
+    def _check_in_scope(self, body: Expr, variables: Mapping[str, CelType]) -> CelType:
+        """Returns the type of an expression in a nested scope with additional variables."""
         outside = self._scope
         self._scope = {**outside, **variables}
         found = self.check(body)
@@ -206,16 +206,18 @@ class Checker:
         elif source == DYN or (isinstance(source, StructType) and source.fields is None):
             types = (DYN, DYN)
         else:
-            why = f"expression of type '{source}' cannot be range of a comprehension (must be list, map, or dynamic)"
-            self._fail(node.source, why)
+            message = (
+                f"expression of type '{source}' cannot be range of a comprehension (must be list, map, or dynamic)"
+            )
+            self._fail(node.source, message)
         if len(node.names) == 1:
             types = types[:1] if source.name == MAP else types[1:]
         variables = dict(zip(node.names, types, strict=True))
         if node.condition is not None:
-            condition = self._inside(node.condition, variables)
+            condition = self._check_in_scope(node.condition, variables)
             if condition not in (BOOL, DYN):
                 self._fail(node.condition, f"expected type 'bool' but found '{condition}'")
-        result = BOOL if node.result is None else self._inside(node.result, variables)
+        result = BOOL if node.result is None else self._check_in_scope(node.result, variables)
         if node.kind == "list":
             return CelType(LIST, result)
         if node.kind == "map":
@@ -228,12 +230,12 @@ class Checker:
             if value.name != OPTIONAL and value != DYN:
                 self._fail(node, f"found no matching overload for '{node.optional}' applied to '{value}.()'")
             value = value.parameters[0] if value.parameters else DYN
-        body = self._inside(node.body, {node.name: value})
+        body = self._check_in_scope(node.body, {node.name: value})
         return CelType(OPTIONAL, body) if node.optional == "optMap" else body
 
 
 def _match(overload: Overload, types: list[CelType]) -> CelType | None:
-    """The type of the result; None if the overload does not take arguments of these types."""
+    """Returns the result type, or None if the overload does not accept arguments of these types."""
     bound: dict[str, CelType] = {}
     for parameter, type_ in zip(overload.parameters, types, strict=True):
         if not fits(parameter, type_, bound):
@@ -242,16 +244,16 @@ def _match(overload: Overload, types: list[CelType]) -> CelType | None:
 
 
 def _join(one: CelType, other: CelType) -> CelType | None:
-    """The common type of two types; None if there is none."""
+    """Returns the common type of two types, or None if there is none."""
     if fits(one, other, {}):
         return DYN if other == DYN else one
     return other if fits(other, one, {}) else None
 
 
 def dotted_name(node: Expr | None) -> str:
-    """ "a.b.c"; "" if the node is not a path of names, or if it has more names than any variable, type or function."""
-    parts: list[str] = []
-    while isinstance(node, nodes.Select) and not node.is_optional and not node.is_test and len(parts) < MAX_DOTS:
-        parts.append(node.name)
+    """Returns a qualified name such as "a.b.c", or "" if the node is not one or is longer than any declared name."""
+    segments: list[str] = []
+    while isinstance(node, nodes.Select) and not node.is_optional and not node.is_test and len(segments) < MAX_DOTS:
+        segments.append(node.name)
         node = node.target
-    return ".".join([node.name, *reversed(parts)]) if isinstance(node, nodes.Name) else ""
+    return ".".join([node.name, *reversed(segments)]) if isinstance(node, nodes.Name) else ""

@@ -1,4 +1,7 @@
-"""Compile errors and evaluation errors of CEL expressions."""
+"""Compile errors and evaluation errors of CEL expressions.
+
+Upstream: cel-go's common/errors.go.
+"""
 
 from __future__ import annotations
 
@@ -9,25 +12,25 @@ MAX_ERRORS = 10
 
 
 class CompileError(ValueError):
-    """An expression has invalid syntax or wrong types. The message shows the position, like cel-go's."""
+    """An expression has a syntax error or a type error. The message shows the position, like cel-go's."""
 
-    def __init__(self, why: str, source: str, at: int) -> None:
-        """at: the position in the source, in characters."""
+    def __init__(self, message: str, source: str, at: int) -> None:
+        """Formats the message. `at` is the offset in the source, in characters."""
         self.at = at
         before = source[:at].split("\n")
         line, column = len(before), len(before[-1])
         shown = source.split("\n")[line - 1]
-        where = f"{line}:{column + 1}: {why}\n | {shown}\n | {'.' * column}^" if source else f"1:0: {why}"
+        where = f"{line}:{column + 1}: {message}\n | {shown}\n | {'.' * column}^" if source else f"1:0: {message}"
         super().__init__(f"ERROR: <input>:{where}")
 
 
 def join_errors(errors: Sequence[CompileError]) -> CompileError:
-    """One error with the messages of several, in the order of their positions."""
-    texts = [str(error) for error in sorted(errors, key=lambda error: error.at)[:MAX_ERRORS]]
+    """Joins the messages of several errors into one error, in the order of their positions."""
+    messages = [str(error) for error in sorted(errors, key=lambda error: error.at)[:MAX_ERRORS]]
     if len(errors) > MAX_ERRORS:
-        texts.append(f"{len(errors) - MAX_ERRORS} more errors were truncated")
+        messages.append(f"{len(errors) - MAX_ERRORS} more errors were truncated")
     joined = errors[0]
-    joined.args = ("\n".join(texts),)
+    joined.args = ("\n".join(messages),)
     return joined
 
 

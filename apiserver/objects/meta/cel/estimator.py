@@ -26,17 +26,18 @@ MAX_BYTES = 3 * 1024 * 1024
 
 
 class Estimate(NamedTuple):
-    """An estimate for a CEL expression.
+    """The cost and size estimate for a CEL expression. An unknown size is inf.
 
-    size: maximum number of characters or items of the value; inner: the same for its items. inf: unknown.
-
-    taken: the type that Kubernetes assumes for the value, if it differs from the real one; see _fold.
+    Attributes:
+        size: The maximum number of characters or items of the value.
+        inner: The maximum size of its items.
+        assumed: The type that Kubernetes assumes for the value, if it differs from the real one; see `_fold`.
     """
 
     cost: float
     size: float = inf
     inner: float = inf
-    taken: CelType | None = None
+    assumed: CelType | None = None
 
 
 Costs = Callable[..., Estimate]
@@ -47,7 +48,7 @@ def _read(size: float, factor: float = CHARACTER) -> float:
 
 
 def _typed(cost: float, type_: CelType) -> Estimate:
-    """The estimate for a value of which only the type is known."""
+    """Returns the estimate for a value of which only the type is known."""
     inner = type_.parameters[-1] if type_.name in (LIST, MAP) else None
     return Estimate(cost, _size(type_), inf if inner is None else _size(inner))
 
@@ -61,13 +62,13 @@ def _size(type_: CelType) -> float:
 
 
 def _result(type_: CelType) -> Estimate:
-    """The estimate for the value of a function. A number or boolean has the size 1."""
+    """Returns the estimate for the result of a function. A number or boolean has the size 1."""
     found = _typed(1, type_)
     return found._replace(size=found.size or 1)
 
 
 def estimate_cost(node: Expr, itself: CelType | None = None) -> float:
-    """The worst-case cost of a tree from `check_types`. `itself` is the type of `self` in CRD rules (see _fold)."""
+    """Returns the worst-case cost of a tree from `check_types`. `itself` is the type of `self` in CRD rules."""
     return _Estimator(itself).estimate(node).cost
 
 
@@ -102,16 +103,16 @@ class _Estimator:
     def _select(self, node: nodes.Select) -> Estimate:
         target = self.estimate(node.target)
         cost = target.cost + (0 if node.is_test else 1)
-        if target.taken is None or node.is_test:
+        if target.assumed is None or node.is_test:
             return _typed(cost, node.type)
-        taken = (isinstance(target.taken, StructType) and target.taken.find_field(node.name)) or STRING
-        return _typed(cost, taken)._replace(taken=taken)
+        assumed = (isinstance(target.assumed, StructType) and target.assumed.find_field(node.name)) or STRING
+        return _typed(cost, assumed)._replace(assumed=assumed)
 
     def _call(self, node: nodes.Call) -> Estimate:
-        parts = [self.estimate(part) for part in ([] if node.target is None else [node.target]) + node.arguments]
+        operands = [self.estimate(part) for part in ([] if node.target is None else [node.target]) + node.arguments]
         found = _CALLS.get(node.name)
-        own = _result(node.type) if found is None else found(node, *parts)
-        return own._replace(cost=own.cost + sum(part.cost for part in parts))
+        own = _result(node.type) if found is None else found(node, *operands)
+        return own._replace(cost=own.cost + sum(part.cost for part in operands))
 
     def _logic(self, node: nodes.Logic) -> Estimate:
         return Estimate(sum(self.estimate(term).cost for term in node.terms), 1)
@@ -126,14 +127,14 @@ class _Estimator:
         return Estimate(LIST_COST + sum(item.cost for item in items), len(items), inner)
 
     def _entries(self, node: nodes.Entries) -> Estimate:
-        parts = [(self.estimate(key), self.estimate(value)) for key, value, _ in node.entries]
-        inner = max((value.size for _, value in parts), default=0)
-        return Estimate(MAP_COST + sum(key.cost + value.cost for key, value in parts), len(parts), inner)
+        operands = [(self.estimate(key), self.estimate(value)) for key, value, _ in node.entries]
+        inner = max((value.size for _, value in operands), default=0)
+        return Estimate(MAP_COST + sum(key.cost + value.cost for key, value in operands), len(operands), inner)
 
     def _struct(self, node: nodes.Struct) -> Estimate:
         return Estimate(STRUCT_COST + sum(self.estimate(value).cost for _, value, _ in node.fields))
 
-    def _inside(self, body: Expr | None, variables: dict[str, Estimate]) -> Estimate:
+    def _estimate_in_scope(self, body: Expr | None, variables: dict[str, Estimate]) -> Estimate:
         if body is None:
             return Estimate(0, 0)
         outside = self._scope
@@ -154,11 +155,14 @@ class _Estimator:
         if self._itself is not None and not _has_path(node.source):
             # Kubernetes looks for the item by the path of the list. Without one it finds `self` (EstimateSize in
             # apiextensions-apiserver/pkg/apiserver/schema/cel/compilation.go).
-            key = item = Estimate(1, self._itself.size or 0, taken=self._itself)
+            key = item = Estimate(1, self._itself.size or 0, assumed=self._itself)
         values = (key, item) if len(node.names) == 2 else (key if is_map else item,)
         variables = dict(zip(node.names, values, strict=True))
-        condition, result = self._inside(node.condition, variables), self._inside(node.result, variables)
-        start, each = _ROUNDS[node.kind]
+        condition, result = (
+            self._estimate_in_scope(node.condition, variables),
+            self._estimate_in_scope(node.result, variables),
+        )
+        start, each = _MACRO_COSTS[node.kind]
         cost = source.cost + start + 1
         if source.size:
             cost += source.size * (each + condition.cost + result.cost)
@@ -166,13 +170,13 @@ class _Estimator:
 
     def _bind(self, node: nodes.Bind) -> Estimate:
         value = self.estimate(node.value)
-        body = self._inside(node.body, {node.name: value})
+        body = self._estimate_in_scope(node.body, {node.name: value})
         return body._replace(
             cost=value.cost + body.cost + LIST_COST
         )  # cel-go evaluates it as a loop over an empty list
 
 
-_ROUNDS = {
+_MACRO_COSTS = {
     "all": (0, 3),
     "exists": (0, 4),
     "one": (1, 2),
@@ -207,7 +211,7 @@ def _searched(node: nodes.Call, text: Estimate, pattern: Estimate, *limit: Estim
 
 
 def _traversed(factor: float = 1) -> Costs:
-    """The cost rule for functions whose result is as long as their first argument."""
+    """Returns the cost rule for functions whose result is as long as their first argument."""
     return lambda node, text, *others: Estimate(_read(text.size, CHARACTER * factor), text.size, text.size)
 
 
@@ -224,13 +228,13 @@ def _joined(node: nodes.Call, texts: Estimate, *separator: Estimate) -> Estimate
 
 
 def _items_read(node: nodes.Call, values: Estimate, *wanted: Estimate) -> Estimate:
-    """The cost rule for list functions. Some of them also exist for strings."""
+    """Estimates a call of a list function. Some of these functions also exist for strings."""
     target = node.target.type if node.target is not None else DYN
     if target == STRING:
         return Estimate(_read(values.size), 1)
-    is_text = bool(target.parameters) and target.parameters[0] in (STRING, BYTES)
+    is_string = bool(target.parameters) and target.parameters[0] in (STRING, BYTES)
     inner = values.inner if node.target is None or _has_path(node.target) else inf
-    each = 1 + (_read(inner) if is_text else 0)
+    each = 1 + (_read(inner) if is_string else 0)
     return Estimate(values.size * each if values.size else 0, values.inner if node.type in (STRING, BYTES) else 1)
 
 
@@ -253,5 +257,5 @@ _CALLS: dict[str, Costs] = {
     **dict.fromkeys(("sets.contains", "sets.intersects"), lambda node, one, other: Estimate(one.size * other.size, 1)),
     "sets.equivalent": lambda node, one, other: Estimate(2 * one.size * other.size, 1),
     "validate": lambda node, format_, text: Estimate(_read(text.size) * _read(MAX_FORMAT, PATTERN), 1),
-    "check": lambda node, *parts: Estimate(350_000, 1),
+    "check": lambda node, *operands: Estimate(350_000, 1),
 }

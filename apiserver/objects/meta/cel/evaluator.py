@@ -22,14 +22,18 @@ from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, go_nam
 LIST_COST = 10
 MAP_COST = 30
 STRUCT_COST = 40
-ROUND_COST = 3
+ITERATION_COST = 3
 """The cost of each iteration of a macro, without that of its expressions."""
 
 
 class Builder:
-    """Builds the functions of one expression.
+    """Compiles one expression to closures.
 
-    variables: the names of the variables in an Evaluation's data. slots: the number of variables that macros need, after `build`.
+    Args:
+        variables: The names of the variables in an Evaluation's data.
+
+    Attributes:
+        slots: The number of variables that macros need. It is final after `build`.
     """
 
     def __init__(self, variables: Iterable[str]) -> None:
@@ -106,8 +110,8 @@ class Builder:
     # ---- calls ----
 
     def _call(self, node: nodes.Call) -> Step:
-        parts = [self.build(part) for part in ([] if node.target is None else [node.target]) + node.arguments]
-        return build_call(node, parts)
+        operands = [self.build(operand) for operand in ([] if node.target is None else [node.target]) + node.arguments]
+        return build_call(node, operands)
 
     def _logic(self, node: nodes.Logic) -> Step:
         terms, is_or = [self.build(term) for term in node.terms], node.is_or
@@ -189,7 +193,7 @@ class Builder:
     def _with_variables(
         self, names: tuple[str, ...], bodies: tuple[Expr | None, ...]
     ) -> tuple[list[int], list[Step | None]]:
-        """Builds expressions in which new variables exist. Returns the slots of the variables, and the built expressions."""
+        """Compiles expressions in a scope with new variables. Returns the variables' slots and the closures."""
         slots = [self.slots + at for at in range(len(names))]
         self.slots += len(names)
         outside = self._scope
@@ -207,7 +211,7 @@ class Builder:
             return _quantifier(iterations, condition, decisive=node.kind == "exists")
 
         def chosen(run: Evaluation) -> Iterator[Any]:
-            """The keys or indexes of the items for which the condition is true."""
+            """Yields the keys or indexes of the items for which the condition is true."""
             for key in iterations(run):
                 holds = True if condition is None else condition(run)
                 if holds.__class__ is not bool:
@@ -256,7 +260,7 @@ def _iterations(source: Step, slots: list[int]) -> Callable[[Evaluation], Iterat
             raise EvaluationError(f"got '{go_name(values.__class__)}', expected iterable type")
         variables = run.slots
         for key, value in values.items() if is_map else enumerate(values):
-            run.left -= ROUND_COST
+            run.left -= ITERATION_COST
             if run.left < 0:
                 raise CostError
             variables[last] = value
@@ -274,24 +278,24 @@ def _quantifier(iterations: Callable[[Evaluation], Iterator[Any]], condition: St
 
 def _decide(run: Evaluation, steps: Iterable[Step], decisive: bool) -> bool:
     """Returns `decisive` if any step does, otherwise the opposite. Errors only count if no step returns `decisive`."""
-    problem: EvaluationError | None = None
+    first_error: EvaluationError | None = None
     for step in steps:
         try:
             value = step(run)
         except EvaluationError as error:
-            problem = problem or error
+            first_error = first_error or error
             continue
         if value is decisive:
             return decisive
         if value.__class__ is not bool:
-            problem = problem or no_overload()
-    if problem is not None:
-        raise problem
+            first_error = first_error or no_overload()
+    if first_error is not None:
+        raise first_error
     return not decisive
 
 
 def _given(value: Any, is_optional: bool) -> tuple[Any, ...]:
-    """A tuple with the value; empty for an optional without a value."""
+    """Returns a tuple with the value, or an empty tuple for an optional without a value."""
     if not is_optional:
         return (value,)
     if value.__class__ is not Optional:

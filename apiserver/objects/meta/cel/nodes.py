@@ -1,4 +1,7 @@
-"""The abstract syntax tree (AST) of a CEL expression. Macros are nodes of their own."""
+"""The abstract syntax tree (AST) of a CEL expression. Macros are nodes of their own.
+
+Upstream: cel-go's package common/ast.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class Name(Expr):
 
 @dataclass
 class Select(Expr):
-    """`target.name`. is_optional: `target.?name`; is_test: `has(target.name)`."""
+    """A field selection: `target.name`, `target.?name` (`is_optional`) or `has(target.name)` (`is_test`)."""
 
     target: Expr
     name: str
@@ -38,7 +41,7 @@ class Select(Expr):
 
 @dataclass
 class Call(Expr):
-    """A call of a function, a method or an operator (such as `_+_`). overloads: the possible ones, set by the checker."""
+    """A call of a function, method or operator (such as `_+_`). The checker sets the candidate `overloads`."""
 
     name: str
     target: Expr | None
@@ -48,7 +51,7 @@ class Call(Expr):
 
 @dataclass
 class Logic(Expr):
-    """Terms that are joined by `||` (is_or) or by `&&`."""
+    """Terms that are joined by `||` (`is_or`) or by `&&`."""
 
     is_or: bool
     terms: list[Expr]
@@ -56,7 +59,7 @@ class Logic(Expr):
 
 @dataclass
 class Choice(Expr):
-    """`condition ? yes : no`"""
+    """A conditional: `condition ? yes : no`."""
 
     condition: Expr
     yes: Expr
@@ -65,21 +68,21 @@ class Choice(Expr):
 
 @dataclass
 class Items(Expr):
-    """`[a, ?b]`: (item, whether it is optional)"""
+    """A list literal, `[a, ?b]`. Each item is (expression, whether it is optional)."""
 
     items: list[tuple[Expr, bool]]
 
 
 @dataclass
 class Entries(Expr):
-    """`{a: b, ?c: d}`: (key, value, whether it is optional)"""
+    """A map literal, `{a: b, ?c: d}`. Each entry is (key, value, whether it is optional)."""
 
     entries: list[tuple[Expr, Expr, bool]]
 
 
 @dataclass
 class Struct(Expr):
-    """`CelType{field: value, ?field: value}`"""
+    """An object literal: `Type{field: value, ?field: value}`."""
 
     name: str
     fields: list[tuple[str, Expr, bool]]
@@ -87,10 +90,11 @@ class Struct(Expr):
 
 @dataclass
 class Fold(Expr):
-    """A macro that loops over a list or map.
+    """A comprehension: a macro that loops over a list or map.
 
-    kind: all, exists, one, list, map or entries (merges the maps that `result` returns).
-    names: one variable (for the item or key), or two (index and item, key and value).
+    Attributes:
+        kind: all, exists, one, list, map or entries (merges the maps that `result` returns).
+        names: One variable (for the item or key), or two (index and item, key and value).
     """
 
     kind: str
@@ -102,7 +106,7 @@ class Fold(Expr):
 
 @dataclass
 class Bind(Expr):
-    """cel.bind(name, value, body), and with `optional` value.optMap(name, body) or optFlatMap."""
+    """A variable binding: `cel.bind(name, value, body)`, or `value.optMap(name, body)` or optFlatMap (`optional`)."""
 
     name: str
     value: Expr

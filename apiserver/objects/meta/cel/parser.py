@@ -25,16 +25,16 @@ MAX_DEPTH = 250
 MAX_LENGTH = 100_000
 """Maximum length of an expression in characters, as in cel-go."""
 MAX_DIGITS = 1000
-"""A longer integer literal is out of range. Python's `int` rejects very long ones."""
+"""Maximum length of an integer literal. A longer one is out of range, and Python's `int` rejects very long ones."""
 
 _TOKENS = re.compile(
     r"""(?P<space>\s+|//[^\n]*)
-    |(?P<text>[rR]?[bB]?[rR]?(?:\"{3}(?:[^\\]|\\.)*?\"{3}|'{3}(?:[^\\]|\\.)*?'{3}
+    |(?P<string>[rR]?[bB]?[rR]?(?:\"{3}(?:[^\\]|\\.)*?\"{3}|'{3}(?:[^\\]|\\.)*?'{3}
                               |"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'))
     |(?P<number>0x[0-9a-fA-F]+[uU]?|\d+\.\d+(?:[eE][+-]?\d+)?|\d+[eE][+-]?\d+|\.\d+(?:[eE][+-]?\d+)?|\d+[uU]?)
     |(?P<name>[_a-zA-Z]\w*)
     |(?P<quoted>`[\w.\-/ ]+`)
-    |(?P<mark>&&|\|\||[=!<>]=|[-+*/%!<>?:.,()\[\]{}])""",
+    |(?P<symbol>&&|\|\||[=!<>]=|[-+*/%!<>?:.,()\[\]{}])""",
     re.VERBOSE | re.DOTALL | re.ASCII,
 )
 _ESCAPE = re.compile(r"\\(?:x([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|(.))", re.DOTALL)
@@ -45,7 +45,7 @@ _BINARY = {
     "in": 1, "==": 1, "!=": 1, "<": 1, "<=": 1, ">": 1, ">=": 1, "+": 2, "-": 2, "*": 3, "/": 3, "%": 3,
 }  # fmt: skip
 _STARTS = frozenset("[{(.-!")
-_STARTS_TEXT = (
+_EXPECTED_STARTS = (
     "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}"
 )
 """The tokens that can begin a value, as cel-go's messages show them."""
@@ -71,10 +71,10 @@ BIND = "cel.bind"
 
 
 def parse(source: str, *, binds: bool = False) -> Expr:
-    """Parses an expression. binds: whether the macro `cel.bind` is enabled. Raises CompileError."""
+    """Parses an expression. `binds` enables the macro `cel.bind`. Raises CompileError."""
     if len(source) > MAX_LENGTH:
-        why = f"expression code point size exceeds limit: size: {len(source)}, limit {MAX_LENGTH}"
-        raise CompileError(why, "", 0)
+        message = f"expression code point size exceeds limit: size: {len(source)}, limit {MAX_LENGTH}"
+        raise CompileError(message, "", 0)
     try:
         return _Parser(source, binds).parse()
     except RecursionError:
@@ -104,7 +104,7 @@ class _Parser:
     def parse(self) -> Expr:
         found = self._expression()
         if self._token.kind != "end":
-            self._fail_at_token("<EOF>", self._following.kind == "end")
+            self._fail_at_token("<EOF>", self._lookahead.kind == "end")
         return found
 
     # ---- tokens ----
@@ -114,36 +114,36 @@ class _Parser:
         return self._tokens[self._next]
 
     @property
-    def _following(self) -> Token:
+    def _lookahead(self) -> Token:
         return self._tokens[min(self._next + 1, len(self._tokens) - 1)]
 
     def _take(self) -> Token:
         self._next += 1
         return self._tokens[self._next - 1]
 
-    def _is(self, *marks: str) -> bool:
+    def _is(self, *symbols: str) -> bool:
         token = self._token
-        return token.text in marks and token.kind in ("mark", "name")
+        return token.text in symbols and token.kind in ("symbol", "name")
 
-    def _takes(self, mark: str) -> bool:
-        """Consumes the next token if it is this punctuation mark. Returns whether it did."""
-        if not self._is(mark):
+    def _accept(self, symbol: str) -> bool:
+        """Consumes the next token if it is this symbol. Returns whether it did."""
+        if not self._is(symbol):
             return False
         self._next += 1
         return True
 
-    def _expect(self, mark: str) -> Token:
-        if not self._is(mark):
+    def _expect(self, symbol: str) -> Token:
+        if not self._is(symbol):
             if self._token.kind == "end":
-                raise CompileError(f"Syntax error: missing '{mark}' at '<EOF>'", self._source, self._token.at)
-            self._fail_at_token(f"'{mark}'", self._following.text == mark)
+                raise CompileError(f"Syntax error: missing '{symbol}' at '<EOF>'", self._source, self._token.at)
+            self._fail_at_token(f"'{symbol}'", self._lookahead.text == symbol)
         return self._take()
 
-    def _fail_at_token(self, expected: str, is_superfluous: bool) -> NoReturn:
-        """is_superfluous: whether the next token is what was expected."""
-        what = "extraneous" if is_superfluous and self._token.kind != "end" else "mismatched"
-        why = f"Syntax error: {what} input '{self._token.text}' expecting {expected}"
-        raise CompileError(why, self._source, self._token.at)
+    def _fail_at_token(self, expected: str, is_extraneous: bool) -> NoReturn:
+        """Raises a syntax error for the current token. `is_extraneous` is true if the next token is the expected one."""
+        what = "extraneous" if is_extraneous and self._token.kind != "end" else "mismatched"
+        message = f"Syntax error: {what} input '{self._token.text}' expecting {expected}"
+        raise CompileError(message, self._source, self._token.at)
 
     # ---- expressions ----
 
@@ -161,15 +161,15 @@ class _Parser:
         return found
 
     def _logic(self, is_or: bool) -> Expr:
-        mark = "||" if is_or else "&&"
+        symbol = "||" if is_or else "&&"
         terms, at = [self._logic(is_or=False) if is_or else self._binary(1)], self._token.at
-        while self._takes(mark):
+        while self._accept(symbol):
             terms.append(self._logic(is_or=False) if is_or else self._binary(1))
         return terms[0] if len(terms) == 1 else nodes.Logic(at, is_or, terms)
 
     def _binary(self, level: int) -> Expr:
         left, chained = self._unary(), 0
-        while self._token.kind in ("mark", "name") and _BINARY.get(self._token.text, 0) >= level:
+        while self._token.kind in ("symbol", "name") and _BINARY.get(self._token.text, 0) >= level:
             operator = self._take()
             chained += 1
             if chained + self._depth > MAX_DEPTH:
@@ -200,7 +200,7 @@ class _Parser:
             if chained + self._depth > MAX_DEPTH:
                 raise RecursionError
             at = self._take()
-            is_optional = self._takes("?")
+            is_optional = self._accept("?")
             if at.text == "[":
                 index = self._expression()
                 self._expect("]")
@@ -215,32 +215,32 @@ class _Parser:
 
     def _field_name(self) -> str:
         if self._token.kind not in ("name", "quoted"):
-            self._fail_at_token("IDENTIFIER", self._following.kind == "name")
+            self._fail_at_token("IDENTIFIER", self._lookahead.kind == "name")
         return self._take().text
 
     def _primary(self) -> Expr:
         token = self._take()
-        if token.kind == "text":
-            return nodes.Literal(token.at, self._text(token))
+        if token.kind == "string":
+            return nodes.Literal(token.at, self._string(token))
         if token.kind == "number":
             return nodes.Literal(token.at, self._number(token))
         if token.kind == "name":
             if token.text in _CONSTANTS:
                 return nodes.Literal(token.at, _CONSTANTS[token.text])
             return self._named(token)
-        if token.text == "(" and token.kind == "mark":
+        if token.text == "(" and token.kind == "symbol":
             found = self._expression()
             self._expect(")")
             return found
-        if token.text == "[" and token.kind == "mark":
+        if token.text == "[" and token.kind == "symbol":
             return nodes.Items(token.at, self._list("]"))
-        if token.text == "{" and token.kind == "mark":
+        if token.text == "{" and token.kind == "symbol":
             return nodes.Entries(token.at, self._entries(self._expression))
         if token.text != "." or self._token.kind != "name":
             self._next -= 1
-            following = self._following
-            can_start = following.kind in ("text", "number", "name") or following.text in _STARTS
-            self._fail_at_token(_STARTS_TEXT, can_start)
+            following = self._lookahead
+            can_start = following.kind in ("string", "number", "name") or following.text in _STARTS
+            self._fail_at_token(_EXPECTED_STARTS, can_start)
         return self._named(self._take())  # a name from the root
 
     def _named(self, token: Token) -> Expr:
@@ -264,8 +264,8 @@ class _Parser:
     def _list(self, end: str) -> list[tuple[Expr, bool]]:
         """Parses items up to the closing bracket. Returns (item, whether it is optional) for each."""
         found = []
-        while not self._takes(end):
-            is_optional = self._takes("?")
+        while not self._accept(end):
+            is_optional = self._accept("?")
             found.append((self._expression(), is_optional))
             if not self._is(end):
                 self._expect(",")
@@ -278,8 +278,8 @@ class _Parser:
     def _entries(self, parse_key: Callable[[], Key]) -> list[tuple[Key, Expr, bool]]:
         """Parses entries up to the closing brace. Returns (key, value, whether it is optional) for each."""
         found = []
-        while not self._takes("}"):
-            is_optional = self._takes("?")
+        while not self._accept("}"):
+            is_optional = self._accept("?")
             key = parse_key()
             self._expect(":")
             found.append((key, self._expression(), is_optional))
@@ -334,7 +334,7 @@ class _Parser:
             raise CompileError(f"invalid {'uint' if is_unsigned else 'int'} literal", self._source, token.at)
         return Uint(value) if is_unsigned else value
 
-    def _text(self, token: Token) -> str | bytes:
+    def _string(self, token: Token) -> str | bytes:
         start = min(at for at in (token.text.find('"'), token.text.find("'")) if at >= 0)
         prefix, body = token.text[:start].lower(), token.text[start:]
         quotes = 3 if body[:3] in ('"""', "'''") and len(body) >= 6 else 1

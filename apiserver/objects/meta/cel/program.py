@@ -21,7 +21,7 @@ from apiserver.objects.meta.cel.values import Evaluation
 MAX_CALL_COST = 1_000_000
 """The limit for one evaluation; Kubernetes' PerCallLimit."""
 MAX_TOTAL_COST = 10_000_000
-"""The limit for all expressions about one object; Kubernetes' RuntimeCELCostBudget."""
+"""The limit for all expressions on one object; Kubernetes' RuntimeCELCostBudget."""
 MAX_QUICK = 1_000
 """Maximum length of an expression that `is_quick`, in characters."""
 
@@ -30,7 +30,7 @@ _SLOW = re.compile(r"\b(distinct|sets|findAll)\b")
 
 
 class Budget:
-    """The cost budget for all expressions on one object. left: the remainder; negative once it was exceeded."""
+    """The cost budget for all expressions on one object. `left` is negative once the budget is exceeded."""
 
     __slots__ = ("left",)
 
@@ -39,7 +39,7 @@ class Budget:
 
 
 class Program:
-    """A compiled expression. type: its result type."""
+    """A compiled expression. `type` is its result type."""
 
     __slots__ = ("_run", "_slots", "source", "type")
 
@@ -52,7 +52,9 @@ class Program:
 
     @property
     def is_quick(self) -> bool:
-        """Whether it surely takes less than a few milliseconds, because it is short and has no macros or slow functions."""
+        """Whether evaluation takes at most a few milliseconds: the expression is short, without macros or slow
+        functions.
+        """
         return not self._slots and len(self.source) <= MAX_QUICK and not _SLOW.search(self.source)
 
     def evaluate(self, data: dict[str, Any], budget: Budget) -> Any:
@@ -91,7 +93,7 @@ def _too_deep(source: str) -> CompileError:
 
 
 def compile_expression(source: str, variables: Mapping[str, CelType], structs: Structs = _no_structs) -> Program:
-    """Compiles an expression. variables: their types by name. structs: resolves `Name{…}`. Raises CompileError."""
+    """Compiles an expression. `variables` maps names to types, and `structs` resolves `Name{…}`. Raises CompileError."""
     return build_program(source, check_types(source, variables, structs), variables)
 
 

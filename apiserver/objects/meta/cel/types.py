@@ -48,14 +48,19 @@ KEYWORDS = frozenset((
 
 
 def escape_keyword(name: str) -> str:
-    """The name of a field in a StructType and in its values: `namespace` is `__namespace__`. Expressions may use both names."""
+    """Returns a field's name in a StructType and in its values: `namespace` is `__namespace__`.
+
+    Expressions may use both names.
+    """
     return f"__{name}__" if name in KEYWORDS else name
 
 
 class StructType(CelType):
     """The type of an object with known fields.
 
-    fields: None: any names are allowed. build: returns the value of `Name{field: value}`, given its fields.
+    Attributes:
+        fields: The types of the fields. None allows any name.
+        build: A function that returns the value of `Name{field: value}`, given its fields.
     """
 
     __slots__ = ("build", "fields")
@@ -82,13 +87,13 @@ def parse_type(text: str) -> CelType:
 
 def split_types(text: str) -> list[str]:
     """Splits a list of types at its commas."""
-    parts, depth, start = [], 0, 0
+    names, depth, start = [], 0, 0
     for at, char in enumerate(text):
         depth += {"(": 1, ")": -1}.get(char, 0)
         if char == "," and not depth:
-            parts.append(text[start:at].strip())
+            names.append(text[start:at].strip())
             start = at + 1
-    return [*parts, text[start:].strip()] if text.strip() else []
+    return [*names, text[start:].strip()] if text.strip() else []
 
 
 DYN, BOOL, INT, UINT, DOUBLE, STRING, BYTES, NULL = (
@@ -108,7 +113,7 @@ _NEVER_NULL = ("bool", "int", "uint", "double", "string", "bytes", "list", "map"
 
 
 def fits(wanted: CelType, found: CelType, bound: dict[str, CelType]) -> bool:
-    """Whether a value of type `found` is accepted where `wanted` is expected. bound: the known type variables; it is updated."""
+    """Whether type `found` is assignable to type `wanted`. Updates `bound`, the bindings of the type variables."""
     if "dyn" in (wanted.name, found.name):
         return True
     if wanted.is_variable:
@@ -127,7 +132,7 @@ def fits(wanted: CelType, found: CelType, bound: dict[str, CelType]) -> bool:
 
 
 def fill(type_: CelType, bound: Mapping[str, CelType]) -> CelType:
-    """Replaces the variables in a type by their values; by dyn if they have none."""
+    """Substitutes the type variables in a type. Unbound variables become dyn."""
     if type_.is_variable:
         return bound.get(type_.name, DYN)
     return CelType(type_.name, *(fill(each, bound) for each in type_.parameters)) if type_.parameters else type_

@@ -1,6 +1,8 @@
 """CEL runtime values that JSON does not have, and CEL equality.
 
 Lists are Python lists, maps and objects are dicts, null is None. Values of other types have classes with a `cel_type`.
+
+Upstream: cel-go's package common/types.
 """
 
 from __future__ import annotations
@@ -34,13 +36,13 @@ class Uint(int):
 
 
 class Timestamp(int):
-    """Nanoseconds since 1970."""
+    """A timestamp, in nanoseconds since 1970."""
 
     cel_type = TIMESTAMP
 
 
 class Duration(int):
-    """Nanoseconds."""
+    """A duration, in nanoseconds."""
 
     cel_type = DURATION
 
@@ -65,22 +67,25 @@ _NUMBERS = (int, float, Uint)
 
 
 def class_type(kind: type) -> CelType:
-    """The type of the values of a Python class."""
+    """Returns the CEL type of the values of a Python class."""
     found: CelType | None = _TYPES.get(kind) or getattr(kind, "cel_type", None)
     return found or next(type_ for base, type_ in _TYPES.items() if issubclass(kind, base))
 
 
 def go_name(kind: type) -> str:
-    """The name of a class in cel-go's messages: "types.Int", "cel.Quantity"."""
+    """Returns the name of a class in cel-go's messages, such as "types.Int" or "cel.Quantity"."""
     package, _, name = class_type(kind).name.rpartition(".")
     return f"cel.{name}" if package else f"types.{name.capitalize()}"
 
 
 class Evaluation:
-    """One evaluation of an expression.
+    """The state of one evaluation of an expression.
 
-    data: the variables by name. slots: the variables of macros. left: the remaining budget, which calls and loops check.
-    patterns: the first regular expressions that were used.
+    Attributes:
+        data: The variables by name.
+        slots: The variables of macros.
+        left: The remaining cost budget, which calls and loops check.
+        patterns: The first regular expressions that were used.
     """
 
     __slots__ = ("data", "left", "patterns", "slots")
@@ -92,7 +97,7 @@ class Evaluation:
         self.patterns: set[str] = set()
 
     def spend(self, cost: float) -> None:
-        """Raises CostError."""
+        """Charges a cost to the budget. Raises CostError if the budget is exceeded."""
         self.left -= int(cost) + 1
         if self.left < 0:
             raise CostError
@@ -102,7 +107,7 @@ def equal(left: Any, right: Any, run: Evaluation) -> bool:
     """Compares two values with CEL's rules: 1 == 1.0, but 1 != true. Costs 0.1 for each character, 1 for each value in lists."""
     kind, other = left.__class__, right.__class__
     if kind is not other and not (kind in _NUMBERS and other in _NUMBERS):
-        is_map = isinstance(left, dict) and isinstance(right, dict)  # some are dicts of other classes
+        is_map = isinstance(left, dict) and isinstance(right, dict)  # some maps are subclasses of dict
         if not is_map:
             run.spend(0)
             return False

@@ -21,7 +21,7 @@ from apiserver.objects.meta.structural.schema import Schema
 
 
 def set_defaults(value: Any, schema: Schema) -> None:
-    """Changes the value in place."""
+    """Sets the schema's defaults in the value, in place."""
     if isinstance(value, dict):
         for key, field in schema.properties.items():
             if key not in value and field.has_default:

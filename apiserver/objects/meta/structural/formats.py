@@ -1,6 +1,6 @@
 """Validates strings against the `format` of a schema. Unknown formats are ignored.
 
-Source of the list: the formats that apiextensions/v1 supports in Kubernetes 1.36.
+The formats are those that apiextensions/v1 supports in Kubernetes 1.36.
 
 Upstream: kube-openapi/pkg/validation/strfmt.
 """
@@ -37,15 +37,15 @@ def _is_uri(text: str) -> bool:
     return bool(_PRINTABLE_URI.fullmatch(text)) and not any(char <= " " or char == "\x7f" for char in text)
 
 
-def _parses(parse: Callable[[str], object], mark: str = "") -> Callable[[str], bool]:
-    """Returns a predicate: whether a string contains `mark` and `parse` accepts it."""
+def _parses(parse: Callable[[str], object], substring: str = "") -> Callable[[str], bool]:
+    """Returns a predicate that is true if a string contains `substring` and `parse` accepts it."""
 
     def check(text: str) -> bool:
         try:
             parse(text)
         except ValueError:
             return False
-        return mark in text
+        return substring in text
 
     return check
 

@@ -9,7 +9,9 @@ CRDs, such as escaped dots (.metadata.labels.app\\.kubernetes\\.io/name) and `[]
 find = compile_path('.status.conditions[?(@.type=="Ready")].status')
 find(obj)  # ["True"]: all values that were found
 
-Upstream: client-go util/jsonpath. A dot in ['a.b'] separates fields, too, and text after a } is ignored.
+As upstream, a dot in ['a.b'] separates fields, too, and everything after a } is ignored.
+
+Upstream: client-go/util/jsonpath.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ Step = Callable[[Any], Iterator[Any]]
 _FIELD = re.compile(r"(?:[^\s.,\[\]$@{}\\]|\\.?)*+")
 _WORD = re.compile(r"[^\s.,\[\]$@{}]++")
 _NUMBER = re.compile(r"[+-]?[\d.]*+")
-_TEXT = re.compile(r"'((?:[^'\\]|\\.)*+)'|\"((?:[^\"\\]|\\.)*+)\"")
+_STRING = re.compile(r"'((?:[^'\\]|\\.)*+)'|\"((?:[^\"\\]|\\.)*+)\"")
 _FILTER = re.compile(r"\[\?\(((?:[^'\")]|'(?:[^'\\]|\\.)*+'|\"(?:[^\"\\]|\\.)*+\")*+)\)\]")
 _COMPARISON = re.compile(r"([^!<>=]+)([!<>=]+)(.+)")
 _SLICE = re.compile(r"(-?\d*)(:-?\d*)?(:-?\d*)?")
@@ -60,7 +62,7 @@ def compile_path(text: str) -> Callable[[Any], list[Any]]:
 
 
 def field_path(text: str) -> tuple[str, ...] | None:
-    """The names in a path that consists only of fields, such as .spec.replicas; None for any other path."""
+    """Returns the field names of a simple path, such as .spec.replicas, or None for any other path."""
     names = []
     at = 0
     while at < len(text):
@@ -139,7 +141,7 @@ def _match(pattern: re.Pattern[str], text: str, at: int) -> re.Match[str]:
 def _constant(text: str, at: int) -> tuple[Step, int]:
     """Parses a string, number or boolean, as in filters. Other words cannot be evaluated."""
     if text[at] in "'\"":
-        quoted = _TEXT.match(text, at)
+        quoted = _STRING.match(text, at)
         if quoted is None:
             raise PathError("unterminated quoted string")
         return _always(_unescape(quoted.group(1) or quoted.group(2) or "")), quoted.end()
@@ -158,13 +160,13 @@ def _constant(text: str, at: int) -> tuple[Step, int]:
 def _bracket(inside: str) -> list[Step]:
     """Parses the content between [ and ]."""
     if "," in inside:
-        return [_union([_bracket(part.strip(" ")) for part in inside.split(",")])]
+        return [_union([_bracket(term.strip(" ")) for term in inside.split(",")])]
     if len(inside) > 1 and inside[0] == inside[-1] == "'" and "'" not in inside[1:-1]:
         return _parse(f".{inside[1:-1]}")
     sliced = _SLICE.fullmatch(":" if inside == "*" else inside)
     try:
         if sliced is not None:
-            first, last, step = (int(part.removeprefix(":") or "0") if part else None for part in sliced.groups())
+            first, last, step = (int(term.removeprefix(":") or "0") if term else None for term in sliced.groups())
             if last is None:
                 return [_slice(first or 0, (first or 0) + 1 or None, None)]
             return [
@@ -210,12 +212,12 @@ def _fail(value: Any) -> Iterator[Any]:
     raise _NoValueError
 
 
-def _union(parts: list[list[Step]]) -> Step:
-    return lambda value: (inner for part in parts for inner in _walk(part, value))
+def _union(terms: list[list[Step]]) -> Step:
+    return lambda value: (inner for term in terms for inner in _walk(term, value))
 
 
 def _slice(first: int, last: int | None, step: int | None) -> Step:
-    """The step for an array slice. `last` is exclusive; None means up to the end."""
+    """Returns the step for an array slice. `last` is exclusive; None means up to the end."""
 
     def items(value: Any) -> Iterator[Any]:
         if value is None:
@@ -248,7 +250,7 @@ def _filter(text: str) -> Step:
         try:
             return bool(_walk(left, value))
         except _NoValueError:
-            return True  # surprising, and the same in Kubernetes
+            return True  # surprising, but Kubernetes does the same
 
     def accepts(value: Any) -> bool:
         if compared is None:

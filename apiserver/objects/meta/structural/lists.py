@@ -16,7 +16,7 @@ from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 
 
 def find_duplicates(value: Any, schema: Schema, path: str = "") -> Causes:
-    """One cause for each duplicate item, with the path of its second occurrence."""
+    """Yields one cause for each duplicate item, with the path of its second occurrence."""
     if not _has_unique_lists(schema):
         return
     if isinstance(value, dict):
@@ -55,7 +55,7 @@ def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Cause
 def _duplicates(items: list[Any], path: str) -> Causes:
     seen: Counter[bytes] = Counter()
     for index, item in enumerate(items):
-        text = orjson.dumps(item, option=orjson.OPT_SORT_KEYS)
-        seen[text] += 1
-        if seen[text] == 2:
+        encoded = orjson.dumps(item, option=orjson.OPT_SORT_KEYS)
+        seen[encoded] += 1
+        if seen[encoded] == 2:
             yield duplicate(at(path, index), item)

@@ -2,6 +2,8 @@
 
 RE2 has Go's syntax, and takes time proportional to the input and the pattern. Python's `re` could take
 years for a pattern such as ^(a|a?)+$.
+
+Upstream: Go's package regexp.
 """
 
 from __future__ import annotations
@@ -11,8 +13,8 @@ from typing import Any
 MAX_PATTERN = 20_000
 """Maximum length of a pattern, in characters."""
 
-# RE2's errors → Go's
-_GO_TEXTS = {
+# Go's message for each error of RE2.
+_GO_MESSAGES = {
     "bad repetition operator": "invalid nested repetition operator",
     "invalid named capture group": "invalid named capture",
     "invalid perl operator": "invalid or unsupported Perl syntax",
@@ -30,7 +32,7 @@ class PatternError(ValueError):
 
 
 def compile_pattern(pattern: str) -> Any:
-    """A pattern of google-re2, with the methods of re.Pattern, but without groups. Raises PatternError.
+    """Compiles a google-re2 pattern, which has the methods of re.Pattern, but no groups. Raises PatternError.
 
     The methods accept str or UTF-8 bytes; bytes are faster. The library caches patterns.
     """
@@ -44,7 +46,7 @@ def compile_pattern(pattern: str) -> Any:
     try:
         return re2.compile(pattern, options)
     except re2.error as problem:
-        said, _, where = problem.args[0].decode("utf-8", "replace").partition(": ")
-        raise PatternError(f"error parsing regexp: {_GO_TEXTS.get(said, said)}: `{where}`") from None
+        message, _, where = problem.args[0].decode("utf-8", "replace").partition(": ")
+        raise PatternError(f"error parsing regexp: {_GO_MESSAGES.get(message, message)}: `{where}`") from None
     except UnicodeEncodeError:
         raise PatternError("error parsing regexp: invalid UTF-8") from None

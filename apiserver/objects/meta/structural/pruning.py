@@ -1,7 +1,7 @@
 """Pruning of custom resources: removes fields that are not in the schema.
 
 x-kubernetes-preserve-unknown-fields keeps them, but unknown fields inside known ones are still removed. apiVersion, kind and
-metadata of whole objects are always kept.
+metadata of the root and of embedded resources are always kept.
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema/pruning.
 """
@@ -18,7 +18,10 @@ WHOLE_OBJECT = ("apiVersion", "kind", "metadata")
 
 
 def prune(value: Any, schema: Schema, unknown: list[str], *, is_whole: bool = False, path: str = "") -> None:
-    """Removes unknown fields, in place, and appends the paths of the first 100 to `unknown`. is_whole: of a whole object."""
+    """Removes unknown fields, in place, and appends the paths of the first 100 to `unknown`.
+
+    `is_whole` means that the value is a resource, with apiVersion, kind and metadata.
+    """
     if isinstance(value, dict):
         _prune_map(value, schema, unknown, is_whole or schema.embedded, path)
     elif isinstance(value, list):

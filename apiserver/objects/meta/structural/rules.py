@@ -3,7 +3,7 @@
 Structural means that the type of each field is specified outside of allOf, anyOf, oneOf and not; these may only restrict the
 values of fields that are specified outside. The only exception is int-or-string, whose two types are in anyOf.
 
-Upstream: Kubernetes 1.36, apiextensions/v1 and its package for structural schemas.
+Upstream: apiextensions-apiserver 1.36, pkg/apis/apiextensions/validation and pkg/apiserver/schema/validation.go.
 """
 
 from __future__ import annotations
@@ -52,30 +52,32 @@ _EMPTY_TO_BE_STRUCTURAL = {
 
 
 def check_schema(schema: Object, path: str) -> list[Cause]:
-    """All errors of an openAPIV3Schema, except for those in its defaults and in the expressions of its rules."""
+    """Returns all errors of an openAPIV3Schema, except for those in its defaults and in its CEL expressions."""
     causes = [*_check_node(schema, path, is_root=True, no_default="")]
     if schema.get("nullable"):
         causes.append(forbidden(child(path, "nullable"), "nullable cannot be true at the root"))
     if any(cause.message.endswith(_NOT_SUPPORTED) for cause in causes):
         return causes  # Kubernetes then cannot tell whether the schema is structural
-    if not causes and _names_a_version(schema):
+    if not causes and _has_schema_keyword(schema):
         return [invalid(path, "", "OpenAPIV3Schema 'schema' is not supported")]
     return check_structural(schema, path) + causes
 
 
-def _names_a_version(schema: Any) -> bool:
+def _has_schema_keyword(schema: Any) -> bool:
     """Whether a schema, or one in it, has the field `$schema`."""
     if isinstance(schema, list):
-        return any(map(_names_a_version, schema))
+        return any(map(_has_schema_keyword, schema))
     if not isinstance(schema, dict):
         return False
     if schema.get("$schema") and isinstance(schema["$schema"], str):
         return True
-    return any(_names_a_version(inner) for name, inner in schema.items() if name not in ("default", "enum", "example"))
+    return any(
+        _has_schema_keyword(inner) for name, inner in schema.items() if name not in ("default", "enum", "example")
+    )
 
 
 def check_structural(schema: Object, path: str) -> list[Cause]:
-    """Why a schema is not structural, in kube-apiserver's order."""
+    """Returns the reasons why a schema is not structural, in kube-apiserver's order."""
     causes = (*_invariants(schema, _ROOT, path), *_completeness(schema, schema, path))
     return sorted(dict.fromkeys(causes), key=lambda cause: (cause.field, cause.message))
 
@@ -200,9 +202,9 @@ def _check_list_set(items: Object, path: str) -> Causes:
         if items.get("type") == kind and items.get(name) != ATOMIC:
             if kind == "array" and items.get(name) is None:
                 continue  # lists are atomic by default
-            said = items.get(name)
+            declared = items.get(name)
             why = f"must be atomic as item of a list with x-kubernetes-list-type={SET}"
-            yield invalid(child(inside, name), said, why) if said else missing(child(inside, name), why)
+            yield invalid(child(inside, name), declared, why) if declared else missing(child(inside, name), why)
 
 
 def _check_rule(rule: Object, path: str) -> Causes:
@@ -288,8 +290,8 @@ def _check_metadata(properties: Object, level: str, path: str) -> Causes:
         yield invalid(child(path, "type"), metadata.get("type") or "", "must be object")
     if level == _ROOT:
         inside = set(metadata.get("properties") or ())
-        said = {name for name, value in metadata.items() if value and name not in ("type", "default", "properties")}
-        if inside - {"name", "generateName"} or said - {"description", "title"}:
+        keywords = {name for name, value in metadata.items() if value and name not in ("type", "default", "properties")}
+        if inside - {"name", "generateName"} or keywords - {"description", "title"}:
             why = "must not specify anything other than name and generateName, but metadata is implicitly specified"
             yield forbidden(path, why)
 
@@ -327,7 +329,7 @@ def _nested(schema: Object, path: str, *, skip: bool = False) -> Causes:
 def _completeness(schema: Object, outside: Object, path: str) -> Causes:
     """Checks that all fields in an operator are specified outside of it."""
     for name, inner in _operators(schema):
-        yield from _is_known(inner, outside, path, child(path, name))
+        yield from _check_specified(inner, outside, path, child(path, name))
     for name, inner in (schema.get("properties") or {}).items():
         yield from _completeness(inner, inner, at(child(path, "properties"), name))
     for name in ("items", "additionalProperties"):
@@ -335,27 +337,27 @@ def _completeness(schema: Object, outside: Object, path: str) -> Causes:
             yield from _completeness(schema[name], schema[name], child(path, name))
 
 
-def _is_known(nested: Object, outside: Object | None, path: str, because: str) -> Causes:
-    """Checks that `outside` specifies all fields of `nested`. path: of `outside`; because: the path of `nested`."""
+def _check_specified(nested: Object, outside: Object | None, path: str, nested_path: str) -> Causes:
+    """Checks that `outside`, at `path`, specifies all fields of `nested`, at `nested_path`."""
     if isinstance(nested.get("items"), dict):
         items = (outside or {}).get("items")
-        where, why = child(path, "items"), child(because, "items")
+        where, why = child(path, "items"), child(nested_path, "items")
         if not isinstance(items, dict):
             yield missing(where, f"because it is defined in {why}")
         else:
-            yield from _is_known(nested["items"], items, where, why)
+            yield from _check_specified(nested["items"], items, where, why)
     for name, inner in (nested.get("properties") or {}).items():
         found = ((outside or {}).get("properties") or {}).get(name)
-        where, why = at(child(path, "properties"), name), at(child(because, "properties"), name)
+        where, why = at(child(path, "properties"), name), at(child(nested_path, "properties"), name)
         if found is None:
             yield missing(where, f"because it is defined in {why}")
         else:
-            yield from _is_known(inner, found, where, why)
+            yield from _check_specified(inner, found, where, why)
     for name, inner in _operators(nested):
-        yield from _is_known(inner, outside, path, child(because, name))
+        yield from _check_specified(inner, outside, path, child(nested_path, name))
 
 
 def describe(causes: list[Cause]) -> str:
-    """The causes as one string, for the message of a condition."""
-    texts = [f"{cause.field}: {cause.message}" for cause in causes]
-    return texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]"
+    """Joins the causes into one string, for the message of a condition."""
+    messages = [f"{cause.field}: {cause.message}" for cause in causes]
+    return messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"

@@ -20,11 +20,15 @@ MAP = "map"
 
 
 class Schema:
-    """A schema or subschema. source: an openAPIV3Schema with correct types.
+    """A schema or subschema.
 
-    types: of the value; two for int-or-string, none if the schema has no type.
-    additional: the schema of additionalProperties; allows_additional: whether there may be any.
-    holds_…: whether this schema, or one inside it, has such a keyword; None: not determined yet.
+    Attributes:
+        source: The openAPIV3Schema, whose keywords must have valid types.
+        types: The types of the value: two for int-or-string, none if the schema has no type.
+        additional: The schema of additionalProperties.
+        allows_additional: Whether additional properties are allowed.
+        holds_embedded: Whether the schema has an embedded resource at any depth. None until it is computed.
+        holds_unique: Whether it has a list of type `set` or `map` at any depth. None until it is computed.
     """
 
     __slots__ = (
@@ -94,12 +98,15 @@ class Schema:
 
 
 def has_rules(schema: Schema) -> bool:
-    """Whether it has x-kubernetes-validations at any depth."""
+    """Whether the schema has x-kubernetes-validations at any depth."""
     return bool(schema.rules) or any(map(has_rules, [*schema.children, *schema.all_of]))
 
 
 def pattern_size(schema: Schema) -> int:
-    """Instructions of the largest compiled pattern at any depth. Matching takes at most this many steps for each byte."""
+    """Returns the number of instructions of the largest compiled pattern at any depth.
+
+    Matching takes at most this many steps for each byte.
+    """
     inner = [*schema.children, *schema.all_of, *schema.any_of, *schema.one_of, *([schema.not_] if schema.not_ else [])]
     return max((schema.regex.programsize if schema.regex is not None else 0, *map(pattern_size, inner)))
 

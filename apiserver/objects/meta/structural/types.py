@@ -1,6 +1,8 @@
 """Builds the type of a custom resource from its schema, for server-side apply.
 
 An object with properties becomes a struct. Everything without a schema, such as preserved unknown fields, has the type `raw`.
+
+Upstream: kube-openapi/pkg/schemaconv.
 """
 
 from __future__ import annotations
@@ -28,9 +30,9 @@ _PRIMITIVES = {kind: Type(kind, kind, kind) for kind in PRIMITIVES}
 
 
 def build_type(schema: Schema, kind: str, object_meta: Type) -> Type:
-    """The type of a whole object."""
+    """Builds the root type of a custom resource, including apiVersion, kind and metadata."""
     root = _struct(schema, kind, object_meta)
-    _add_whole_object(root, object_meta)
+    _add_resource_fields(root, object_meta)
     return root
 
 
@@ -41,13 +43,13 @@ def _struct(schema: Schema, name: str, object_meta: Type) -> Type:
     for key, inner in schema.properties.items():
         made.fields[key] = Field(key, _type(inner, f"{name}.{key}", object_meta), _options(inner))
     if schema.embedded:
-        _add_whole_object(made, object_meta)
+        _add_resource_fields(made, object_meta)
     return made
 
 
-def _add_whole_object(made: Type, object_meta: Type) -> None:
-    text = _PRIMITIVES[STRING]
-    for key, type_ in (("apiVersion", text), ("kind", text), ("metadata", object_meta)):
+def _add_resource_fields(made: Type, object_meta: Type) -> None:
+    string = _PRIMITIVES[STRING]
+    for key, type_ in (("apiVersion", string), ("kind", string), ("metadata", object_meta)):
         made.fields[key] = Field(key, type_, {})
 
 

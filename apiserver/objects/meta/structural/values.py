@@ -26,18 +26,18 @@ from apiserver.objects.meta.structural.schema import MAP, Schema
 
 _ABSENT = object()
 _TYPES = {bool: "boolean", str: "string", int: "integer", float: "number", list: "array", dict: "object"}
-NOWHERE = "<nil>"
+NIL_PATH = "<nil>"
 
 
 def find_causes(value: Any, schema: Schema, path: str = "") -> list[Cause]:
-    """All errors of a value."""
+    """Returns all validation errors of a value."""
     causes: list[Cause] = []
     _check(value, schema, path, causes, _ABSENT)
     return causes
 
 
 def find_causes_of_change(value: Any, old: Any, schema: Schema) -> list[Cause]:
-    """The errors of a changed value, without those in unchanged fields."""
+    """Returns the validation errors of an updated value, without those in unchanged fields (ratcheting)."""
     if not find_causes(value, schema):  # the usual case, which needs no comparison
         return []
     causes: list[Cause] = []
@@ -55,7 +55,7 @@ def same(left: Any, right: Any) -> bool:
 
 
 def go_number(value: Any) -> str:
-    """A number as Go's %v prints it."""
+    """Formats a number as Go's %v prints it."""
     if isinstance(value, float):
         if value.is_integer() and abs(value) < 1e21:
             return str(int(value))
@@ -66,7 +66,7 @@ def go_number(value: Any) -> str:
 
 
 def _check(value: Any, schema: Schema, path: str, causes: list[Cause], old: Any) -> None:
-    """Adds errors to `causes`. old: the value before the update, or _ABSENT."""
+    """Appends a value's errors to `causes`. `old` is the value before the update, or _ABSENT."""
     begin = len(causes)
     _check_type(value, schema, path, causes)
     if value is not None:
@@ -97,8 +97,8 @@ def _equal_numbers(left: Any, right: Any) -> bool:
     )  # fmt: skip
 
 
-def _wrong_type(path: str, wanted: str, value: Any) -> Cause:
-    """The field error for a type mismatch. `value` is the value, or the name of its type."""
+def _type_invalid(path: str, wanted: str, value: Any) -> Cause:
+    """Returns the field error for a type mismatch. `value` is the value, or the name of its type."""
     text = f"{path} in body must be of type {wanted}: {shown(value)}"
     return Cause("FieldValueTypeInvalid", f"Invalid value: {shown(value)}: {text}", path)
 
@@ -107,7 +107,7 @@ def _check_type(value: Any, schema: Schema, path: str, causes: list[Cause]) -> N
     types = schema.types
     if value is None:
         if types and not schema.nullable:
-            causes.append(_wrong_type(path, ",".join(types), "null"))
+            causes.append(_type_invalid(path, ",".join(types), "null"))
         return
     if not types:
         return
@@ -118,7 +118,7 @@ def _check_type(value: Any, schema: Schema, path: str, causes: list[Cause]) -> N
         return
     if schema.format and kind in ("string", "array") and "integer" not in types and "number" not in types:
         return  # _check_string checks the format instead
-    causes.append(_wrong_type(path, ",".join(types), kind))
+    causes.append(_type_invalid(path, ",".join(types), kind))
 
 
 def _check_string(value: str, schema: Schema, path: str, causes: list[Cause]) -> None:
@@ -131,14 +131,14 @@ def _check_string(value: str, schema: Schema, path: str, causes: list[Cause]) ->
     if schema.format and (not schema.types or "string" in schema.types):
         check = FORMATS.get(schema.format)
         if check is not None and not check(value):
-            causes.append(_wrong_type(path, schema.format, value))
+            causes.append(_type_invalid(path, schema.format, value))
 
 
 def _check_number(value: int | float, schema: Schema, path: str, causes: list[Cause]) -> None:
     if (
         schema.type == "integer" and not -(2**63) <= value < 2**63
     ):  # Kubernetes ignores the formats of numbers, such as int32
-        causes.append(invalid(NOWHERE, "", f"Checked value must be of type integer (default format) in {path}"))
+        causes.append(invalid(NIL_PATH, "", f"Checked value must be of type integer (default format) in {path}"))
     factor = schema.multiple_of
     if factor is not None and factor > 0:
         quotient = value / factor
@@ -175,7 +175,7 @@ def _check_list(value: list[Any], schema: Schema, path: str, causes: list[Cause]
 
 
 def key_of(item: Any, keys: tuple[str, ...]) -> bytes:
-    """The values of an item's keys, encoded."""
+    """Returns the encoded values of an item's list map keys."""
     found = {key: item[key] for key in keys if key in item} if isinstance(item, dict) else None
     return orjson.dumps(found, option=orjson.OPT_SORT_KEYS)
 
@@ -203,14 +203,14 @@ def _check_operators(value: Any, schema: Schema, path: str, causes: list[Cause])
     if schema.any_of:
         failures = _failures(value, schema.any_of, path)
         if all(failures):
-            causes.append(_of_all(path, "must validate at least one schema (anyOf)"))
+            causes.append(_operator_error(path, "must validate at least one schema (anyOf)"))
             causes += failures[0]
     if schema.one_of:
         failures = _failures(value, schema.one_of, path)
         valid = sum(1 for each in failures if not each)
         if valid != 1:
             found = f"Found {valid} valid alternatives" if valid else "Found none valid"
-            causes.append(_of_all(path, f"must validate one and only one schema (oneOf). {found}"))
+            causes.append(_operator_error(path, f"must validate one and only one schema (oneOf). {found}"))
             if not valid:
                 causes += failures[0]
     if schema.all_of:
@@ -219,13 +219,13 @@ def _check_operators(value: Any, schema: Schema, path: str, causes: list[Cause])
             causes += each
         if any(failures):
             none = "" if not all(failures) else ". None validated"
-            causes.append(_of_all(path, f"must validate all the schemas (allOf){none}"))
+            causes.append(_operator_error(path, f"must validate all the schemas (allOf){none}"))
     if schema.not_ is not None and not find_causes(value, schema.not_, path):
-        causes.append(_of_all(path, "must not validate the schema (not)"))
+        causes.append(_operator_error(path, "must not validate the schema (not)"))
 
 
-def _of_all(path: str, text: str) -> Cause:
-    return invalid(NOWHERE, "", f"{shown(path)} {text}")
+def _operator_error(path: str, text: str) -> Cause:
+    return invalid(NIL_PATH, "", f"{shown(path)} {text}")
 
 
 def _failures(value: Any, schemas: tuple[Schema, ...], path: str) -> list[list[Cause]]:

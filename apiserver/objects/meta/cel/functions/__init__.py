@@ -13,7 +13,7 @@ from apiserver.objects.meta.cel.functions.declaring import Functions
 
 @lru_cache(maxsize=1)
 def functions() -> Functions:
-    """All overloads by name."""
+    """Returns all overloads by name."""
     found: Functions = {}
     for module in (operators, times, strings, lists, addresses, quantities, authorization):
         for overload in module.FUNCTIONS:

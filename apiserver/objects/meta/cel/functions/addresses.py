@@ -44,16 +44,16 @@ class CelUrl:
 
 
 def succeeds(parse: Callable[[str], Any]) -> Callable[[str], bool]:
-    """Returns a predicate that tells whether a string can be parsed."""
+    """Returns a predicate that is true if a string can be parsed."""
 
-    def ask(text: str) -> bool:
+    def is_valid(text: str) -> bool:
         try:
             parse(text)
         except ValueError:
             return False
         return True
 
-    return ask
+    return is_valid
 
 
 def _ip(text: str) -> Ip:

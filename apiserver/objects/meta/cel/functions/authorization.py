@@ -10,7 +10,7 @@ from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 
 CHECK_COST = 350_000
-"""An expression can make two checks within its cost limit."""
+"""The cost of one authorization check. It allows an expression two checks within its cost limit."""
 
 
 class CheckResult(NamedTuple):
@@ -21,8 +21,10 @@ class CheckResult(NamedTuple):
 class CelAuthorizer:
     """The value of `authorizer`, and the base class of the checks that an expression builds from it.
 
-    authorize: checks a permission. attributes: its arguments: verb, path or group, resource, subresource, namespace,
-    name, and `account`, the (namespace, name) of a service account to check instead of the requesting user.
+    Attributes:
+        authorize: The callback that checks a permission.
+        attributes: Its arguments: verb, path or group, resource, subresource, namespace, name, and `account`, the
+            (namespace, name) of a service account to check instead of the requesting user.
     """
 
     __slots__ = ("attributes", "authorize")
@@ -49,9 +51,9 @@ class CelDecision(CheckResult):
     cel_type = CelType("kubernetes.authorization.Decision")
 
 
-def _narrow(kind: type[CelAuthorizer], field: str, *, is_needed: bool = False) -> Callable[[CelAuthorizer, str], Any]:
+def _narrow(kind: type[CelAuthorizer], field: str, *, is_required: bool = False) -> Callable[[CelAuthorizer, str], Any]:
     def narrow(authorizer: CelAuthorizer, value: str) -> Any:
-        if is_needed and not value.strip():
+        if is_required and not value.strip():
             raise ValueError(f"{field} must not be empty")
         return kind(authorizer.authorize, **{**authorizer.attributes, field: value})
 
@@ -76,10 +78,10 @@ _A, _P, _G, _R, _D = (
 )
 
 FUNCTIONS = (
-    declare(f"<{_A}>.path(string) {_P}", _narrow(PathCheck, "path", is_needed=True)),
+    declare(f"<{_A}>.path(string) {_P}", _narrow(PathCheck, "path", is_required=True)),
     declare(f"<{_A}>.group(string) {_G}", _narrow(GroupCheck, "group")),
     declare(f"<{_A}>.serviceAccount(string, string) {_A}", _for_account),
-    declare(f"<{_G}>.resource(string) {_R}", _narrow(ResourceCheck, "resource", is_needed=True)),
+    declare(f"<{_G}>.resource(string) {_R}", _narrow(ResourceCheck, "resource", is_required=True)),
     *(
         declare(f"<{_R}>.{field}(string) {_R}", _narrow(ResourceCheck, field))
         for field in ("subresource", "namespace", "name")

@@ -5,6 +5,8 @@ A signature is written as in Kubernetes' documentation:
     size(string) int                       a function
     <string>.split(string) list(string)    a method
     <list(A)>.indexOf(A) int               A stands for any type
+
+Upstream: cel-go's package common/decls.
 """
 
 from __future__ import annotations
@@ -23,10 +25,12 @@ CHARACTER = 0.1
 
 
 class Overload(NamedTuple):
-    """One signature of a function. parameters: the first one of a method is its target.
+    """One signature of a function.
 
-    cost: returns the additional cost of a call with these arguments; None: 0. sees_run: the first argument of `call` is the
-    Evaluation, which `equal` needs.
+    Attributes:
+        parameters: The parameter types. The first one of a method is its target.
+        cost: A function that returns the additional cost of a call with these arguments. None means 0.
+        needs_evaluation: Whether the first argument of `call` is the Evaluation, which `equal` needs.
     """
 
     name: str
@@ -35,13 +39,13 @@ class Overload(NamedTuple):
     result: CelType
     call: Callable[..., Any]
     cost: Callable[..., float] | None
-    sees_run: bool = False
+    needs_evaluation: bool = False
 
-    def takes(self, kinds: Iterable[type]) -> bool:
+    def takes(self, classes: Iterable[type]) -> bool:
         """Whether values of these classes are valid arguments. Does not check the items of lists and maps."""
         return all(
             parameter is DYN or parameter.is_variable or parameter.name == class_type(kind).name
-            for parameter, kind in zip(self.parameters, kinds, strict=True)
+            for parameter, kind in zip(self.parameters, classes, strict=True)
         )
 
 
@@ -49,37 +53,41 @@ Functions = dict[str, list[Overload]]
 
 
 def declare(
-    signature: str, call: Callable[..., Any], cost: Callable[..., float] | None = None, *, sees_run: bool = False
+    signature: str,
+    call: Callable[..., Any],
+    cost: Callable[..., float] | None = None,
+    *,
+    needs_evaluation: bool = False,
 ) -> Overload:
     found = _SIGNATURE.fullmatch(signature)
     assert found is not None, signature
     target, name, parameters, result = found.groups()
     types = [*([target] if target else []), *split_types(parameters)]
-    return Overload(name, bool(target), tuple(map(parse_type, types)), parse_type(result), call, cost, sees_run)
+    return Overload(name, bool(target), tuple(map(parse_type, types)), parse_type(result), call, cost, needs_evaluation)
 
 
 def traversal(text: Any, *_: Any) -> float:
-    """The cost of a function that reads its first argument, and may return a string of the same length."""
+    """Returns the cost of a function that reads its first argument, and may return a string of the same length."""
     return len(text) * 2 * CHARACTER
 
 
 def parsing(text: str, *_: Any) -> float:
-    """The cost of a function that parses a string, such as a time. It is higher than in Kubernetes, because Python is slower."""
+    """Returns the cost of parsing a string, such as a time. It is higher than upstream, because Python is slower."""
     return 20 + len(text) * CHARACTER
 
 
 def items(values: Any, *_: Any) -> float:
-    """The cost of a function that reads each item of its first argument."""
+    """Returns the cost of a function that reads each item of its first argument."""
     return sum(1 + len(each) * CHARACTER if isinstance(each, str) else 1 for each in values)
 
 
 def ordered(values: Any) -> float:
-    """The cost of a function that compares the items of its argument. Raises TypeError for lists, which have no order in CEL."""
+    """Returns the cost of comparing the items of a list. Raises TypeError for nested lists, which CEL cannot order."""
     if any(each.__class__ is list for each in values):
         raise TypeError
     return items(values)
 
 
 def search(text: Any, pattern: str, *_: Any) -> float:
-    """The cost of a regular expression."""
+    """Returns the cost of matching a regular expression."""
     return (1 + len(text)) * CHARACTER * (1 + len(pattern) / 4)

@@ -1,4 +1,7 @@
-"""CEL operators, type conversions and `size`. Source: cel-spec, doc/langdef.md."""
+"""CEL operators, type conversions and `size`, as specified in cel-spec, doc/langdef.md.
+
+Upstream: cel-go's package common/stdlib.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,12 @@ from decimal import Decimal
 from typing import Any
 
 from apiserver.objects.meta.cel.functions.declaring import CHARACTER, Overload, declare, parsing
-from apiserver.objects.meta.cel.functions.times import duration_text, parse_span, parse_timestamp, timestamp_text
+from apiserver.objects.meta.cel.functions.times import (
+    format_cel_duration,
+    format_timestamp,
+    parse_cel_duration,
+    parse_timestamp,
+)
 from apiserver.objects.meta.cel.values import Duration, Timestamp, Uint, class_type
 
 _INTEGER = re.compile(r"[+-]?[0-9]+")
@@ -39,7 +47,7 @@ def _timestamp(value: int) -> Timestamp:
 
 
 def _quotient(left: int, right: int) -> int:
-    """Rounds towards zero."""
+    """Divides integers, rounding towards zero."""
     if not right:
         raise ZeroDivisionError("division by zero")
     return abs(left) // abs(right) * (1 if (left < 0) == (right < 0) else -1)
@@ -57,8 +65,8 @@ def _divide(left: float, right: float) -> float:
     return math.nan if not left or left != left else math.copysign(math.inf, left) * math.copysign(1, right)
 
 
-def double_text(value: float) -> str:
-    """A number in the format of Go's %g."""
+def format_double(value: float) -> str:
+    """Formats a number like Go's %g."""
     if not math.isfinite(value):
         return "NaN" if value != value else f"{'+' if value > 0 else '-'}Inf"
     sign, digits, _ = Decimal(repr(value)).normalize().as_tuple()
@@ -109,14 +117,14 @@ def _shorter(left: Any, right: Any) -> float:
 
 def _arithmetic() -> list[Overload]:
     found = []
-    for mark, function, whole in (
+    for symbol, function, on_integers in (
         ("+", operator.add, operator.add), ("-", operator.sub, operator.sub), ("*", operator.mul, operator.mul),
         ("/", _divide, _quotient), ("%", None, _remainder),
     ):  # fmt: skip
         for type_, bound in (("int", _int), ("uint", _uint)):
-            found.append(declare(f"_{mark}_({type_}, {type_}) {type_}", _bounded(whole, bound)))
+            found.append(declare(f"_{symbol}_({type_}, {type_}) {type_}", _bounded(on_integers, bound)))
         if function is not None:
-            found.append(declare(f"_{mark}_(double, double) double", function))
+            found.append(declare(f"_{symbol}_(double, double) double", function))
     return found
 
 
@@ -129,31 +137,31 @@ def _bounded(function: Callable[[int, int], int], bound: Callable[[int], int]) -
 
 
 def _times() -> list[Overload]:
-    moment, span = "timestamp", "duration"
+    timestamp, duration = "timestamp", "duration"
     return [
-        declare(f"_+_({moment}, {span}) {moment}", lambda one, other: _timestamp(int(one) + int(other))),
-        declare(f"_+_({span}, {moment}) {moment}", lambda one, other: _timestamp(int(one) + int(other))),
-        declare(f"_+_({span}, {span}) {span}", lambda one, other: Duration(_int(int(one) + int(other)))),
-        declare(f"_-_({moment}, {span}) {moment}", lambda one, other: _timestamp(int(one) - int(other))),
-        declare(f"_-_({moment}, {moment}) {span}", lambda one, other: Duration(_int(int(one) - int(other)))),
-        declare(f"_-_({span}, {span}) {span}", lambda one, other: Duration(_int(int(one) - int(other)))),
+        declare(f"_+_({timestamp}, {duration}) {timestamp}", lambda one, other: _timestamp(int(one) + int(other))),
+        declare(f"_+_({duration}, {timestamp}) {timestamp}", lambda one, other: _timestamp(int(one) + int(other))),
+        declare(f"_+_({duration}, {duration}) {duration}", lambda one, other: Duration(_int(int(one) + int(other)))),
+        declare(f"_-_({timestamp}, {duration}) {timestamp}", lambda one, other: _timestamp(int(one) - int(other))),
+        declare(f"_-_({timestamp}, {timestamp}) {duration}", lambda one, other: Duration(_int(int(one) - int(other)))),
+        declare(f"_-_({duration}, {duration}) {duration}", lambda one, other: Duration(_int(int(one) - int(other)))),
     ]
 
 
-def _orders() -> list[Overload]:
-    """The operators <, <=, > and >=. Numbers of different types can be compared."""
+def _comparisons() -> list[Overload]:
+    """Declares the operators <, <=, > and >=. Numbers of different types can be compared."""
     found = []
     numbers = ("int", "uint", "double")
     pairs = [(one, other) for one in numbers for other in numbers]
     pairs += [(type_, type_) for type_ in ("bool", "timestamp", "duration")]
-    for mark, function in (("<", operator.lt), ("<=", operator.le), (">", operator.gt), (">=", operator.ge)):
-        found += [declare(f"_{mark}_({one}, {other}) bool", function) for one, other in pairs]
-        found += [declare(f"_{mark}_({type_}, {type_}) bool", function, _shorter) for type_ in ("string", "bytes")]
+    for symbol, function in (("<", operator.lt), ("<=", operator.le), (">", operator.gt), (">=", operator.ge)):
+        found += [declare(f"_{symbol}_({one}, {other}) bool", function) for one, other in pairs]
+        found += [declare(f"_{symbol}_({type_}, {type_}) bool", function, _shorter) for type_ in ("string", "bytes")]
     return found
 
 
 FUNCTIONS = (
-    # Only for the checker: calls.py implements ==, !=, in and indexes.
+    # These declarations are only for the checker. calls.py implements ==, !=, in and indexing.
     declare("_==_(A, A) bool", operator.eq),
     declare("_!=_(A, A) bool", operator.ne),
     declare("@in(A, list(A)) bool", operator.contains),
@@ -168,7 +176,7 @@ FUNCTIONS = (
     declare("_[?_](optional_type(map(A, B)), A) optional_type(B)", operator.getitem),
     *_arithmetic(),
     *_times(),
-    *_orders(),
+    *_comparisons(),
     declare("_+_(string, string) string", operator.add, _joined_cost),
     declare("_+_(bytes, bytes) bytes", operator.add, _joined_cost),
     declare("_+_(list(A), list(A)) list(A)", operator.add, _joined_cost),
@@ -197,16 +205,16 @@ FUNCTIONS = (
     declare("string(string) string", str),
     declare("string(int) string", str),
     declare("string(uint) string", lambda value: str(int(value))),
-    declare("string(double) string", double_text),
+    declare("string(double) string", format_double),
     declare("string(bool) string", lambda value: "true" if value else "false"),
     declare("string(bytes) string", lambda value: value.decode(), _length),
-    declare("string(timestamp) string", timestamp_text),
-    declare("string(duration) string", duration_text),
+    declare("string(timestamp) string", format_timestamp),
+    declare("string(duration) string", format_cel_duration),
     declare("bytes(bytes) bytes", bytes),
     declare("bytes(string) bytes", lambda value: value.encode(), _length),
     declare("timestamp(timestamp) timestamp", Timestamp),
     declare("timestamp(string) timestamp", parse_timestamp, parsing),
     declare("timestamp(int) timestamp", lambda seconds: _timestamp(seconds * 10**9)),
     declare("duration(duration) duration", Duration),
-    declare("duration(string) duration", parse_span, lambda text: 20 + len(text)),
+    declare("duration(string) duration", parse_cel_duration, lambda text: 20 + len(text)),
 )

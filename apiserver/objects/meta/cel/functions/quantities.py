@@ -44,11 +44,11 @@ class Semver:
         found = SEMVER.fullmatch(text)
         if found is None:
             raise ValueError(f"No Major.Minor.Patch elements found: {text}")
-        *numbers, before = found.groups()
+        *numbers, prerelease = found.groups()
         self.numbers = tuple(int(number) for number in numbers)
-        parts = before.split(".") if before else []
-        order = tuple((0, int(part), "") if part.isdecimal() else (1, 0, part) for part in parts)
-        self.key = (self.numbers, not parts, order)
+        segments = prerelease.split(".") if prerelease else []
+        order = tuple((0, int(segment), "") if segment.isdecimal() else (1, 0, segment) for segment in segments)
+        self.key = (self.numbers, not segments, order)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Semver) and self.key == other.key
@@ -61,10 +61,10 @@ class Semver:
 
 
 def _normalized(text: str) -> str:
-    """ "v1.2" becomes "1.2.0", and leading zeros are removed, for semver(text, true)."""
-    numbers, mark, rest = re.fullmatch(r"v?([^-+]*)([-+]?)(.*)", text, re.DOTALL).groups()  # type: ignore[union-attr]
-    parts = [part.lstrip("0") or "0" for part in numbers.split(".")]
-    return f"{'.'.join(parts + ['0'] * (3 - len(parts)))}{mark}{rest}" if numbers else text
+    """Normalizes a version for semver(string, true): "v1.2" becomes "1.2.0", and leading zeros are removed."""
+    numbers, separator, rest = re.fullmatch(r"v?([^-+]*)([-+]?)(.*)", text, re.DOTALL).groups()  # type: ignore[union-attr]
+    segments = [segment.lstrip("0") or "0" for segment in numbers.split(".")]
+    return f"{'.'.join(segments + ['0'] * (3 - len(segments)))}{separator}{rest}" if numbers else text
 
 
 def _semver(text: str, normalizes: bool = False) -> Semver:
@@ -75,12 +75,12 @@ def _quantity(text: str) -> Quantity:
     return Quantity(parse_quantity(text))
 
 
-def _is_whole(value: Quantity) -> bool:
+def _is_integer(value: Quantity) -> bool:
     return value == int(value) and -(2**63) <= value < 2**63
 
 
 def _as_integer(value: Quantity) -> int:
-    if not _is_whole(value):
+    if not _is_integer(value):
         raise ValueError("cannot convert value to integer")
     return int(value)
 
@@ -94,7 +94,7 @@ def _compare(one: Any, other: Any) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """A named format. check: returns the errors of a string."""
+    """A named format. `check` returns the validation errors of a string."""
 
     name: str
     check: Callable[[str], list[str]]
@@ -131,7 +131,7 @@ _NAMED = {
 
 
 def _validate(format_: Format, text: str) -> Optional:
-    """The errors of the string, or none."""
+    """Returns the validation errors of the string as an optional, which is empty if the string is valid."""
     problems = format_.check(text)
     return Optional(problems) if problems else NONE
 
@@ -146,7 +146,7 @@ FUNCTIONS = (
     declare("isQuantity(string) bool", succeeds(_quantity), parsing),
     declare(f"quantity(string) {_Q}", _quantity, parsing),
     declare(f"<{_Q}>.sign() int", lambda value: _compare(value, 0)),
-    declare(f"<{_Q}>.isInteger() bool", _is_whole),
+    declare(f"<{_Q}>.isInteger() bool", _is_integer),
     declare(f"<{_Q}>.asInteger() int", _as_integer),
     declare(f"<{_Q}>.asApproximateFloat() double", float),
     *(

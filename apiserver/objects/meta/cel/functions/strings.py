@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from apiserver.objects.meta.cel.functions.declaring import CHARACTER, declare, search, traversal
-from apiserver.objects.meta.cel.functions.operators import double_text
-from apiserver.objects.meta.cel.functions.times import duration_text, timestamp_text
+from apiserver.objects.meta.cel.functions.operators import format_double
+from apiserver.objects.meta.cel.functions.times import format_cel_duration, format_timestamp
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import Duration, Evaluation, Timestamp, Uint
 from apiserver.objects.meta.structural.patterns import compile_pattern
 
-REST = CHARACTER / 30
+REMAINDER_COST = CHARACTER / 30
 """The cost of each character after a match of `findAll`, because the search for the next match may read the remaining input."""
 
 CACHED_PATTERNS = 32
@@ -73,16 +73,16 @@ def _split(text: str, separator: str, limit: int = -1) -> list[str]:
 
 
 def _replaced_cost(text: str, old: str, new: str, *limit: int) -> float:
-    """Includes the result, which may be much longer than the input."""
+    """Returns the cost of `replace`. It includes the result, which may be much longer than the input."""
     return (2 * len(text) + (text.count(old) if old else len(text) + 1) * len(new)) * CHARACTER
 
 
-def _joined_cost(texts: list[str], separator: str = "") -> float:
-    return sum(len(text) + len(separator) for text in texts) * 2 * CHARACTER
+def _joined_cost(strings: list[str], separator: str = "") -> float:
+    return sum(len(text) + len(separator) for text in strings) * 2 * CHARACTER
 
 
 def _compile(run: Evaluation, pattern: str) -> Any:
-    """Patterns that an expression builds from data are compiled for each call, at a cost of their compiled size."""
+    """Compiles a pattern. Beyond CACHED_PATTERNS patterns in one evaluation, each call costs the compiled size."""
     compiled = compile_pattern(pattern)
     if len(run.patterns) <= CACHED_PATTERNS:
         run.patterns.add(pattern)
@@ -104,7 +104,7 @@ def _find_all(run: Evaluation, text: str, pattern: str, limit: int = -1) -> list
     matches: Iterator[Any] = _compile(run, pattern).finditer(text)
     found: list[str] = []
     while len(found) != limit and (match := next(matches, None)) is not None:
-        run.spend((len(text) - match.start()) * REST)
+        run.spend((len(text) - match.start()) * REMAINDER_COST)
         found.append(match.group(0))
     return found
 
@@ -113,7 +113,7 @@ def _find_all(run: Evaluation, text: str, pattern: str, limit: int = -1) -> list
 
 
 def _format(run: Evaluation, text: str, values: list[Any]) -> str:
-    """Supports the directives %s %d %f %e %x %X %b %o %%."""
+    """Implements `format`, with the directives %s %d %f %e %x %X %b %o %%."""
     given, used = iter(values), 0
 
     def write(found: re.Match[str]) -> str:
@@ -135,8 +135,8 @@ def _format(run: Evaluation, text: str, values: list[Any]) -> str:
     return _DIRECTIVE.sub(write, text)
 
 
-def _shown(run: Evaluation, value: Any, precision: int = 0) -> str:
-    """A value as a string, for %s."""
+def _format_value(run: Evaluation, value: Any, precision: int = 0) -> str:
+    """Formats a value for %s."""
     run.spend(3)
     if isinstance(value, str):
         run.spend(len(value) * CHARACTER)  # a list can contain the same long string many times
@@ -146,19 +146,19 @@ def _shown(run: Evaluation, value: Any, precision: int = 0) -> str:
     if value is None:
         return "null"
     if isinstance(value, Timestamp):
-        return timestamp_text(value)
+        return format_timestamp(value)
     if isinstance(value, Duration):
-        return duration_text(value)
+        return format_cel_duration(value)
     if isinstance(value, int):
         return str(int(value))
     if isinstance(value, float):
-        return double_text(value)
+        return format_double(value)
     if isinstance(value, bytes):
         return value.decode(errors="replace")
     if isinstance(value, list):
-        return f"[{', '.join(_shown_inside(run, each) for each in value)}]"
+        return f"[{', '.join(_format_item(run, each) for each in value)}]"
     if isinstance(value, dict):
-        shown = {_shown_inside(run, key): _shown_inside(run, each) for key, each in value.items()}
+        shown = {_format_item(run, key): _format_item(run, each) for key, each in value.items()}
         return f"{{{', '.join(f'{key}:{shown[key]}' for key in sorted(shown))}}}"
     if isinstance(value, CelType):
         return str(value)
@@ -166,9 +166,9 @@ def _shown(run: Evaluation, value: Any, precision: int = 0) -> str:
     raise ValueError(f"could not convert argument of type {type_name} to string")
 
 
-def _shown_inside(run: Evaluation, value: Any) -> str:
-    """A value in a list or map, written as in an expression."""
-    shown = _shown(run, value)
+def _format_item(run: Evaluation, value: Any) -> str:
+    """Formats an item of a list or map as a CEL literal."""
+    shown = _format_value(run, value)
     if isinstance(value, float) and math.isfinite(value):
         return f"{value:.6f}"
     if isinstance(value, str | bytes | float):
@@ -205,29 +205,29 @@ def _fraction(letter: str) -> Any:
     return write
 
 
-_FORMATS = {"s": _shown, "d": _decimal} | {letter: _in_base(letter) for letter in "xXbo"} | {
+_FORMATS = {"s": _format_value, "d": _decimal} | {letter: _in_base(letter) for letter in "xXbo"} | {
     letter: _fraction(letter) for letter in "fe"
 }  # fmt: skip
 
 
-def _found_cost(text: str, wanted: str, *_: int) -> float:
+def _search_cost(text: str, wanted: str, *_: int) -> float:
     return len(text) * CHARACTER * (1 + len(wanted) * CHARACTER)
 
 
 FUNCTIONS = (
-    declare("<string>.contains(string) bool", lambda text, part: part in text, _found_cost),
-    declare("<string>.startsWith(string) bool", str.startswith, lambda text, part: len(part) * CHARACTER),
-    declare("<string>.endsWith(string) bool", str.endswith, lambda text, part: len(part) * CHARACTER),
-    declare("<string>.matches(string) bool", _matches, search, sees_run=True),
-    declare("matches(string, string) bool", _matches, search, sees_run=True),
-    declare("<string>.find(string) string", _find, search, sees_run=True),
-    declare("<string>.findAll(string) list(string)", _find_all, search, sees_run=True),
-    declare("<string>.findAll(string, int) list(string)", _find_all, search, sees_run=True),
+    declare("<string>.contains(string) bool", lambda text, substring: substring in text, _search_cost),
+    declare("<string>.startsWith(string) bool", str.startswith, lambda text, substring: len(substring) * CHARACTER),
+    declare("<string>.endsWith(string) bool", str.endswith, lambda text, substring: len(substring) * CHARACTER),
+    declare("<string>.matches(string) bool", _matches, search, needs_evaluation=True),
+    declare("matches(string, string) bool", _matches, search, needs_evaluation=True),
+    declare("<string>.find(string) string", _find, search, needs_evaluation=True),
+    declare("<string>.findAll(string) list(string)", _find_all, search, needs_evaluation=True),
+    declare("<string>.findAll(string, int) list(string)", _find_all, search, needs_evaluation=True),
     declare("<string>.charAt(int) string", _char_at),
-    declare("<string>.indexOf(string) int", _index_of, _found_cost),
+    declare("<string>.indexOf(string) int", _index_of, _search_cost),
     declare("<string>.indexOf(string, int) int", _index_of, traversal),
-    declare("<string>.lastIndexOf(string) int", _last_index_of, _found_cost),
-    declare("<string>.lastIndexOf(string, int) int", _last_index_of, _found_cost),
+    declare("<string>.lastIndexOf(string) int", _last_index_of, _search_cost),
+    declare("<string>.lastIndexOf(string, int) int", _last_index_of, _search_cost),
     declare("<string>.lowerAscii() string", lambda text: text.translate(_LOWER), traversal),
     declare("<string>.upperAscii() string", lambda text: text.translate(_UPPER), traversal),
     declare("<string>.trim() string", lambda text: text.strip(_SPACE), traversal),
@@ -238,8 +238,8 @@ FUNCTIONS = (
     declare("<string>.split(string) list(string)", _split, traversal),
     declare("<string>.split(string, int) list(string)", _split, traversal),
     declare("<list(string)>.join() string", "".join, _joined_cost),
-    declare("<list(string)>.join(string) string", lambda texts, by: by.join(texts), _joined_cost),
-    declare("<string>.format(list(dyn)) string", _format, traversal, sees_run=True),
+    declare("<list(string)>.join(string) string", lambda strings, by: by.join(strings), _joined_cost),
+    declare("<string>.format(list(dyn)) string", _format, traversal, needs_evaluation=True),
     declare("jsonpatch.escapeKey(string) string", lambda key: key.replace("~", "~0").replace("/", "~1"), traversal),
     declare("strings.quote(string) string", lambda text: f'"{text.translate(_QUOTED)}"', traversal),
 )

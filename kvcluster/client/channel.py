@@ -6,6 +6,8 @@
 All output of one event loop iteration is written to the socket at once. Keepalive: if calls are in flight and the
 server has been silent for two intervals of KEEPALIVE_S, it is pinged. After a third silent interval the connection is
 closed. (etcd rejects more than one ping per 5 s, and pings without calls.)
+
+Upstream: grpc-go's internal/transport/http2_client.go.
 """
 
 from __future__ import annotations
@@ -27,18 +29,18 @@ log = logging.getLogger(__name__)
 CONNECT_TIMEOUT_S = 2.0
 KEEPALIVE_S = 5.0
 SILENT_INTERVALS_TO_PING = 2
-FRAME_HEAD_BYTES = 9
+FRAME_HEADER_BYTES = 9
 TLS_ALERT = b"\x15\x03"
 """The first bytes of a TLS server's response to plaintext."""
 
 
 class StreamReceiver(Protocol):
-    """Receives what the server sends on a stream."""
+    """The callbacks for the messages and the end of a stream."""
 
     def on_message(self, payload: bytes) -> None: ...
 
     def on_end(self, error: Exception | None) -> None:
-        """The server or the connection ended the stream. None: the server ended it without an error."""
+        """Called when the server or the connection closes the stream. `error` is None for the status OK."""
 
 
 async def open_channel(
@@ -70,16 +72,16 @@ async def open_channel(
             else:
                 ssl = context if endpoint.is_tls else None
                 await loop.create_connection(lambda: channel, endpoint.host, endpoint.port, ssl=ssl)
-            await channel.greeted
+            await channel.handshake_done
     except BaseException as error:
-        channel.greeted.cancel()  # nobody waits for it any more
+        channel.handshake_done.cancel()  # it is no longer awaited
         channel.close()
         if isinstance(error, TimeoutError):
             raise ConnectionLostError(f"{endpoint} did not respond within {timeout_s:g} s") from None
-        if isinstance(error, UnicodeError):  # the host cannot be a domain name
+        if isinstance(error, UnicodeError):  # the host is not a valid domain name
             raise ConnectionLostError(f"{endpoint}: {error}") from error
         if isinstance(error, OSError) and not isinstance(error, ConnectionLostError):
-            # asyncio's own message names the address again, but not what went wrong.
+            # asyncio's own message repeats the address, but omits the cause.
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)
             raise ConnectionLostError(f"{endpoint}: {reason}") from error
         raise
@@ -114,21 +116,23 @@ class Channel(asyncio.Protocol):
         self._has_received = False
         self._silent_intervals = 0
         self._keepalive_timer: asyncio.TimerHandle | None = None
-        self.greeted: asyncio.Future[None] = self._loop.create_future()
-        self._greeting = b""
+        self.handshake_done: asyncio.Future[None] = self._loop.create_future()
+        self._preface = b""
 
     @property
     def is_usable(self) -> bool:
         """Whether new calls are accepted."""
-        return not (self.connection.is_closed or self.connection.is_leaving)
+        return not (self.connection.is_closed or self.connection.is_draining)
 
     @property
     def is_closed(self) -> bool:
         return self.connection.is_closed
 
     async def call(self, path: str, payload: bytes) -> bytes:
-        """Sends one request and returns the response. Raises the error of a non-zero status, ConnectionLostError. Cancelling
-        cancels the call."""
+        """Sends one request and returns the response. Cancelling the task cancels the call.
+
+        Raises the error for a non-zero gRPC status, or ConnectionLostError.
+        """
         future: asyncio.Future[bytes] = self._loop.create_future()
         stream = self.connection.call_unary(path, payload, partial(self._settle, future), self.metadata or None)
         try:
@@ -183,7 +187,7 @@ class Channel(asyncio.Protocol):
     # -- asyncio.Protocol -------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
         self._keepalive_timer = self._loop.call_later(KEEPALIVE_S, self._keepalive)
         self._flush()
 
@@ -193,33 +197,35 @@ class Channel(asyncio.Protocol):
         self._flush()
         if self.after_read is not None:
             self.after_read()
-        is_left = self.connection.is_leaving and not self.connection.call_count
-        if is_left or self.connection.is_closed:  # closed: the server broke the protocol
+        is_drained = self.connection.is_draining and not self.connection.call_count
+        if is_drained or self.connection.is_closed:  # it is closed after a protocol error
             self._abort()
-        elif not self.greeted.done():
-            self._greet(data)
+        elif not self.handshake_done.done():
+            self._check_preface(data)
 
-    def _greet(self, data: bytes) -> None:
+    def _check_preface(self, data: bytes) -> None:
         """Detects HTTP/2 by a complete, valid frame. A TLS server's response to plaintext is shorter than a frame."""
-        self._greeting += data
-        if self._greeting.startswith(TLS_ALERT):
-            self.greeted.set_exception(ConnectionLostError(f"{self.endpoint} speaks TLS, this connection does not"))
-        elif len(self._greeting) >= FRAME_HEAD_BYTES:
-            self.greeted.set_result(None)
-            self._greeting = b""
+        self._preface += data
+        if self._preface.startswith(TLS_ALERT):
+            self.handshake_done.set_exception(
+                ConnectionLostError(f"{self.endpoint} speaks TLS, this connection does not")
+            )
+        elif len(self._preface) >= FRAME_HEADER_BYTES:
+            self.handshake_done.set_result(None)
+            self._preface = b""
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._transport = None  # calls may have been made in this turn, and uvloop raises for a write now
+        self._transport = None  # calls may have been made in this loop iteration, and uvloop would raise on a write
         if self._keepalive_timer is not None:
             self._keepalive_timer.cancel()
-        text = f"connection lost: {error}" if error is not None else "connection lost"
+        message = f"connection lost: {error}" if error is not None else "connection lost"
         fault = self.connection.http2.fault
         reason = (
-            f"{self.endpoint} does not speak gRPC: {fault.text}" if fault is not None else f"{self.endpoint}: {text}"
+            f"{self.endpoint} does not speak gRPC: {fault.text}" if fault is not None else f"{self.endpoint}: {message}"
         )
-        if not self.greeted.done():
-            self.greeted.set_exception(ConnectionLostError(reason))
-        self.connection.lost(text)
+        if not self.handshake_done.done():
+            self.handshake_done.set_exception(ConnectionLostError(reason))
+        self.connection.lost(message)
         if self.on_lost is not None:
             self.on_lost(reason)
 
@@ -244,7 +250,7 @@ class Channel(asyncio.Protocol):
             self._transport.write(b"".join(output))
 
     def _keepalive(self) -> None:
-        """Runs every KEEPALIVE_S: pings a silent server, and then closes the connection."""
+        """Pings a silent server, and closes the connection if it stays silent. Runs every KEEPALIVE_S."""
         if self._has_received or not self.connection.call_count:
             self._silent_intervals = 0
         else:

@@ -7,10 +7,13 @@ or from a test:
 
     report = Simulation(42, draw_options(42)).run()           # raises Violation
 
-The same seed always gives the same run.
-simulation.py describes a step. network, faults, workload and watchers act on the members; host runs one member with its disk;
-history and checkers detect violations; swarm draws the options of a seed. A seed that finds a bug becomes a test, named after the
-bug.
+The same seed always gives the same run. A seed that finds a bug becomes a test, named after the bug.
+
+simulation                             the main loop
+network, faults, workload, watchers    act on the members
+host, disk                             run one member with its disk
+history, checkers                      detect violations
+swarm                                  chooses the options of a seed
 """
 
 from kvcluster.sim.checkers import ElectionSafety, Kind, Linearizability, LogMatching, Operation, StateEquality

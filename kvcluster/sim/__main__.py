@@ -16,15 +16,15 @@ def build_parser() -> argparse.ArgumentParser:
         description="Simulate whole clusters in virtual time, with faults, and check their guarantees.",
     )
     parser.add_argument("--seeds", type=int, default=10, metavar="N", help="run seeds S, S+1, … (default: 10 of them)")
-    parser.add_argument("--seed", type=int, metavar="S", help="the first seed; alone: only this one")
+    parser.add_argument("--seed", type=int, metavar="S", help="the first seed; without --seeds, the only one")
     parser.add_argument(
         "--steps",
         type=int,
         default=SimulationOptions.steps,
-        help="number of steps with faults, before everything is repaired",
+        help="number of steps with faults, before all faults are healed",
     )
     parser.add_argument("--members", type=int, default=SimulationOptions.members)
-    parser.add_argument("--trace", action="store_true", help="print everything that goes into the trace's hash")
+    parser.add_argument("--trace", action="store_true", help="print every line of the trace")
     return parser
 
 
@@ -35,10 +35,11 @@ def run_seed(seed: int, arguments: argparse.Namespace) -> bool:
     try:
         print(simulation.run(), flush=True)
     except Exception as error:
-        # Any exception, not only a Violation: if a member raises, that is a bug too, and the seed reproduces it.
+        # This catches any exception, not only a Violation: a member that raises is a bug too, and the seed reproduces
+        # it.
         print(f"seed {seed}: step {simulation.now}: {type(error).__name__}: {error}", flush=True)
         flags = f"--seed {seed} --steps {arguments.steps} --members {arguments.members}"
-        print(f"repeat with: python -m kvcluster.sim {flags} --trace", flush=True)
+        print(f"reproduce with: python -m kvcluster.sim {flags} --trace", flush=True)
         return False
     return True
 

@@ -4,13 +4,15 @@
     LogMatching        entries with the same index and term are equal on all members, and committed ones never change
     StateEquality      members that have applied the same index have equal state, byte for byte
     Linearizability    every completed operation took effect at one moment between its call and its response
-    LeaseExpiry        what a member says about a lease is not older than what it has seen itself
+    LeaseExpiry        a member's response about a lease is not older than the revocations that it has committed
 
-Linearizability is checked without a search, because the revisions of the store tell in which order operations took effect.
-Replayed in that order, (a) every response must be right, and (b) an operation that was called after the response to another one
+Linearizability is checked without a search, because the revisions of the store give the order in which operations took effect.
+Replayed in that order, (a) every response must be correct, and (b) an operation that was called after the response to another one
 must come later. Both together are linearizability of the whole store (strict serializability of operations and transactions),
 checked in linear time. (a) also detects lost writes: the history must contain an acknowledged write at the revision of its
 response.
+
+Upstream: etcd's tests/robustness/validate.
 """
 
 from __future__ import annotations
@@ -67,22 +69,22 @@ class LogMatching:
             for other in ids[position + 1 :]:
                 self._compare_pair(one, logs[one], other, logs[other])
 
-    def _compare_pair(self, one: int, mine: dict[int, Entry], other: int, theirs: dict[int, Entry]) -> None:
+    def _compare_pair(self, one: int, log: dict[int, Entry], other: int, other_log: dict[int, Entry]) -> None:
         must_match = False
-        for index in sorted(mine, reverse=True):
-            entry, their = mine[index], theirs.get(index)
-            if their is None:
+        for index in sorted(log, reverse=True):
+            entry, other_entry = log[index], other_log.get(index)
+            if other_entry is None:
                 continue
-            if entry.term == their.term:
+            if entry.term == other_entry.term:
                 must_match = True
-            if must_match and entry != their:
+            if must_match and entry != other_entry:
                 raise Violation(
-                    f"logs of {one} and {other} agree above index {index}, where they have {entry}, {their}"
+                    f"logs of {one} and {other} agree above index {index}, where they have {entry}, {other_entry}"
                 )
 
 
 class StateEquality:
-    """Compares states, which are any comparable values: here hashes of store and leases."""
+    """Compares the states of members at equal applied indexes. A state is any comparable value, such as a hash."""
 
     def __init__(self) -> None:
         self._states: dict[int, tuple[int, object]] = {}
@@ -94,32 +96,32 @@ class StateEquality:
 
 
 class LeaseExpiry:
-    """Checks what clients are told about their leases, which only the leader knows.
+    """Checks the responses to lease requests, which only the leader can serve.
 
-    A lease is reported as ended only after its revocation has been committed, and as alive only if the member that was asked had
-    not seen its end yet.
+    A lease is reported as expired only after its revocation has been committed, and as alive only if the queried member
+    had not committed the revocation yet.
     """
 
     def __init__(self) -> None:
         self._seen: dict[int, dict[int, None]] = {}
-        """By member: the leases whose revocation it has committed."""
+        """For each member, the leases whose revocation it has committed."""
 
     def see_committed(self, id: int, entries: list[Entry]) -> None:
-        """Called before the member applies the entries."""
+        """Records lease revocations. Call it before the member applies the entries."""
         for entry in entries:
             if entry.data and entry.data[0] == ops.LEASE_REVOKE:
                 lease = pb.LeaseRevokeRequest.FromString(entry.data[HEAD_BYTES:]).ID
                 self._seen.setdefault(id, {})[lease] = None
 
-    def has_seen_end(self, id: int, lease: int) -> bool:
+    def has_seen_revocation(self, id: int, lease: int) -> bool:
         return lease in self._seen.get(id, {})
 
-    def see_response(self, operation: Operation, *, is_alive: bool, had_seen_end: bool) -> None:
-        """Checks a lease response. `had_seen_end` is the result of `has_seen_end` for that member before the call."""
-        if is_alive and had_seen_end:
-            raise Violation(f"a lease that has ended is reported as alive: {operation}")
+    def see_response(self, operation: Operation, *, is_alive: bool, had_seen_revocation: bool) -> None:
+        """Checks a lease response. `had_seen_revocation` is `has_seen_revocation` for its member before the call."""
+        if is_alive and had_seen_revocation:
+            raise Violation(f"a revoked lease is reported as alive: {operation}")
         if not is_alive and not any(operation.lease in seen for seen in self._seen.values()):
-            raise Violation(f"a lease that is alive is reported as ended: {operation}")
+            raise Violation(f"a lease that is alive is reported as expired: {operation}")
 
 
 class Kind(IntEnum):
@@ -127,14 +129,14 @@ class Kind(IntEnum):
     DELETE = 1
     SWAP = 2  # a transaction: put if mod_revision is the expected one
     READ = 3  # linearizable
-    STALE_READ = 4  # serializable: of some past revision
+    STALE_READ = 4  # serializable: may read a past revision
     GRANT = 5
     COMPACT = 6
     RENEW = 7
 
 
 class Operation:
-    """One call of one client. The fields up to `floor` are set before the call, the others from its response."""
+    """One call of one client. The fields up to `floor` are set before the call, the rest from its response."""
 
     __slots__ = ("kind", "client", "member", "key", "value", "expected", "lease", "begin_step", "floor",
                  "end_step", "revision", "succeeded", "mod_revision", "found", "error")  # fmt: skip
@@ -164,7 +166,7 @@ class Operation:
 
 
 class Linearizability:
-    """Takes completed operations, and checks each as soon as the history has reached its revision."""
+    """Collects completed operations, and checks each as soon as the history has reached its revision."""
 
     def __init__(self, history: ChangeHistory) -> None:
         self._history = history
@@ -227,9 +229,9 @@ def _replay_swap(history: ChangeHistory, operation: Operation) -> None:
         if before != operation.expected:
             raise Violation(f"swapped at mod_revision {before}, {operation.expected} was expected: {operation}")
     else:
-        there = history.at(operation.key, operation.revision).mod_revision
-        if there == operation.expected:
-            raise Violation(f"the swap failed, although the key was as expected ({there}): {operation}")
+        current = history.at(operation.key, operation.revision).mod_revision
+        if current == operation.expected:
+            raise Violation(f"the swap failed, although the key was as expected ({current}): {operation}")
 
 
 def _replay_read(history: ChangeHistory, operation: Operation) -> None:
@@ -239,7 +241,7 @@ def _replay_read(history: ChangeHistory, operation: Operation) -> None:
 
 
 def _replay_nothing(history: ChangeHistory, operation: Operation) -> None:
-    """For grants and compactions, which create no revision, and lease requests, which are checked on completion."""
+    """Does nothing: grants and compactions create no revision, and lease requests are checked on completion."""
 
 
 _REPLAY: dict[Kind, Callable[[ChangeHistory, Operation], None]] = {

@@ -1,4 +1,4 @@
-"""The disk of a simulated host. A power failure loses any part of what was not synced, in any order."""
+"""The disk of a simulated host. A power failure loses any subset of the unsynced writes."""
 
 from __future__ import annotations
 
@@ -11,29 +11,31 @@ from kvcluster.wal import SECTOR_BYTES
 
 
 class Disk:
-    """Implements kvcluster.wal.Files in memory.
+    """An in-memory implementation of kvcluster.wal.Files.
 
-    sync_steps: how long a sync takes, also again after `repair`. is_full: writes fail, after a part of the data. is_broken: syncs
-    fail.
+    Attributes:
+        sync_steps: The fsync latency, in steps. `repair` resets it to its initial value.
+        is_full: Whether writes fail with ENOSPC. An append is then partial.
+        is_broken: Whether syncs fail with EIO.
     """
 
     def __init__(self, random: Random, sync_steps: int = 0) -> None:
         self._random = random
         self._usual_sync_steps = sync_steps
         self._files: dict[str, Any] = {}
-        """A bytearray for each file that grows, bytes for each that was written as a whole."""
+        """The files by name: a bytearray for each append-only file, bytes for each that was written at once."""
         self._synced_bytes: dict[str, int] = {}
         self._overwritten: dict[str, list[bytes]] = {}
-        """The contents of files since `write`, which are not durable."""
+        """The versions of each overwritten file since its last `write`. They are not durable."""
         self.repair()
 
     def repair(self) -> None:
-        """Makes it as fast as at the beginning, with enough space, and without errors."""
+        """Clears all faults: restores the initial latency, free space and working syncs."""
         self.sync_steps = self._usual_sync_steps
         self.is_full = self.is_broken = False
 
     def lose_power(self) -> None:
-        """Of what was appended since the last sync, any sectors up to any size remain; the others contain zeros."""
+        """Simulates a power failure: truncates unsynced data at a random offset, and zeroes random sectors of it."""
         random = self._random
         for name, data in self._files.items():
             synced_bytes = self._synced_bytes[name]

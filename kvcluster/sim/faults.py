@@ -2,6 +2,8 @@
 
 A fault is a function on the simulation's `FaultTarget`. Faults may overlap: a member may be stopped while the network is cut
 between the other two. Three members cannot work then; they must wait, and stay consistent.
+
+Upstream: etcd's tests/robustness/failpoint.
 """
 
 from __future__ import annotations
@@ -16,8 +18,12 @@ from kvcluster.sim.network import Network
 
 
 class FaultTarget(Protocol):
-    """The simulation, as far as faults need it. ids: of the members, which may have changed since the beginning; each has a
-    host. now: the current step."""
+    """The interface through which faults act on the simulation.
+
+    Attributes:
+        now: The current step.
+        ids: The IDs of the current members. Each has a host.
+    """
 
     now: int
     network: Network
@@ -31,117 +37,119 @@ class FaultTarget(Protocol):
     def find_leader(self) -> int | None: ...
 
     def change_members(self, id: int, *, is_learner: bool) -> None:
-        """Promotes a member if it is a learner, removes it if there are more members than at the beginning, and otherwise adds
-        another one. Nothing happens where etcd would reject that."""
+        """Promotes the member if it is a learner, removes it if the cluster has grown, and otherwise adds a member.
+
+        Nothing happens where etcd would reject the change.
+        """
 
 
 Fault = Callable[[FaultTarget, Random, SimulatedHost], None]
-"""Affects mainly one host."""
+"""A function that injects a fault, mainly into one host."""
 
 
-def isolate(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def isolate(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Cuts all links of the member."""
-    deafen(site, random, host)
-    mute(site, random, host)
+    cut_inbound(target, random, host)
+    cut_outbound(target, random, host)
 
 
-def deafen(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
-    """Cuts the links to the member: it receives nothing, so it campaigns, and the others receive its messages."""
-    for other in site.ids:
-        site.network.cut(other, host.id)
+def cut_inbound(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
+    """Cuts the links to the member: it receives nothing, so it campaigns, and its peers receive its messages."""
+    for other in target.ids:
+        target.network.cut(other, host.id)
 
 
-def mute(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
-    """Cuts the links from the member: a leader does not notice at once that the others receive nothing from it."""
-    for other in site.ids:
-        site.network.cut(host.id, other)
+def cut_outbound(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
+    """Cuts the links from the member: a leader does not notice at once that its peers receive nothing from it."""
+    for other in target.ids:
+        target.network.cut(host.id, other)
 
 
-def cut_one_link(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def cut_one_link(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Cuts the link between two members; both still reach the third."""
-    others = [other for other in site.ids if other != host.id]
-    if others:
-        other = random.choice(others)
-        site.network.cut(host.id, other)
-        site.network.cut(other, host.id)
+    peers = [other for other in target.ids if other != host.id]
+    if peers:
+        other = random.choice(peers)
+        target.network.cut(host.id, other)
+        target.network.cut(other, host.id)
 
 
-def stop(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def stop(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.stop()
 
 
-def crash(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def crash(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Crashes the member in the middle of its next turn."""
     if host.is_up:
         host.crash_point = random.choice(list(CrashPoint))
 
 
-def restart_at_once(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def restart_at_once(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     if host.is_up:
         host.stop()
         host.start()
 
 
-def stop_all(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def stop_all(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Stops all members: a power failure."""
-    for id in site.ids:
-        site.hosts[id].stop()
+    for id in target.ids:
+        target.hosts[id].stop()
 
 
-def restart_all(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def restart_all(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Restarts all members at about the same time, so that they all campaign."""
-    for id in site.ids:
-        site.hosts[id].stop()
-        site.hosts[id].start()
+    for id in target.ids:
+        target.hosts[id].stop()
+        target.hosts[id].start()
 
 
-def pause(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
-    """Stops the member's process for some steps; messages to it wait."""
-    host.paused_until = site.now + random.randint(5, 120)
+def pause(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
+    """Pauses the member's process for some steps. Messages to it are queued."""
+    host.paused_until = target.now + random.randint(5, 120)
 
 
-def slow_clock(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def slow_clock(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.steps_per_tick = random.randint(4, 10)
 
 
-def fast_clock(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def fast_clock(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.steps_per_tick = 1
 
 
-def jump_clock(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def jump_clock(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Advances the member's clock by many ticks at once, as when a closed laptop is opened."""
     host.due_ticks += random.choice([3, 10, 100])
 
 
-def change_members(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
-    site.change_members(host.id, is_learner=random.random() < 0.5)
+def change_members(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
+    target.change_members(host.id, is_learner=random.random() < 0.5)
 
 
-def compact_log(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def compact_log(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     """Makes the member take a snapshot and drop its log, so that a member that lags needs the snapshot."""
     if host.member is not None:
         host.member.log.snapshot_now()
 
 
-def slow_disk(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
+def slow_disk(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.disk.sync_steps = random.choice([1, 3, 10, 40])
 
 
-def full_disk(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
-    """The member stays alive, but acknowledges nothing until there is space."""
+def full_disk(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
+    """Fills the disk: the member stays alive, but acknowledges nothing until there is space."""
     host.disk.is_full = True
 
 
-def broken_disk(site: FaultTarget, random: Random, host: SimulatedHost) -> None:
-    """The next sync fails, and with it the member."""
+def broken_disk(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
+    """Makes the next sync fail, which crashes the member."""
     host.disk.is_broken = True
 
 
 FAULTS: dict[str, tuple[int, Fault]] = {
     # name: (weight, function)
     "isolate": (4, isolate),
-    "deafen": (2, deafen),
-    "mute": (2, mute),
+    "deafen": (2, cut_inbound),
+    "mute": (2, cut_outbound),
     "cut one link": (2, cut_one_link),
     "stop": (3, stop),
     "crash": (4, crash),
@@ -162,8 +170,13 @@ FAULTS: dict[str, tuple[int, Fault]] = {
 
 @dataclass(frozen=True, kw_only=True)
 class FaultOptions:
-    """A fault of `names` happens in each step with probability `rate`; everything is repaired up to `max_steps` after the
-    first."""
+    """The fault schedule.
+
+    Attributes:
+        rate: The probability of a fault in each step.
+        max_steps: The maximum number of steps from the first fault until all faults are healed.
+        names: The enabled faults, as keys of FAULTS.
+    """
 
     rate: float = 0.02
     max_steps: int = 150
@@ -171,7 +184,7 @@ class FaultOptions:
 
 
 class FaultInjector:
-    """Decides in each step whether a fault happens, and whether everything is repaired."""
+    """Decides in each step whether to inject a fault, and whether to heal all faults."""
 
     def __init__(self, random: Random, options: FaultOptions) -> None:
         self._random = random
@@ -180,30 +193,30 @@ class FaultInjector:
         self._repair_at: int | None = None
         self.count = 0
 
-    def step(self, now: int, site: FaultTarget) -> str | None:
-        """Breaks or repairs something, and returns a description for the trace; None if nothing happened."""
+    def step(self, now: int, target: FaultTarget) -> str | None:
+        """Injects or heals faults. Returns a description for the trace, or None if nothing happened."""
         if self._repair_at is not None and now >= self._repair_at:
             self._repair_at = None
-            repair(site)
+            repair(target)
             return "repair"
         if self._random.random() >= self._options.rate:
             return None
         (name,) = self._random.choices(self._options.names, self._weights)
         # Most bugs concern the leader, so half of the faults hit it.
-        leader = site.find_leader()
-        id = leader if leader is not None and self._random.random() < 0.5 else self._random.choice(site.ids)
-        FAULTS[name][1](site, self._random, site.hosts[id])
+        leader = target.find_leader()
+        id = leader if leader is not None and self._random.random() < 0.5 else self._random.choice(target.ids)
+        FAULTS[name][1](target, self._random, target.hosts[id])
         self.count += 1
         if self._repair_at is None:
             self._repair_at = now + self._random.randint(1, self._options.max_steps)
         return f"{name} {id}"
 
 
-def repair(site: FaultTarget) -> None:
+def repair(target: FaultTarget) -> None:
     """Restores all links, disks, clocks and members."""
-    site.network.heal()
-    for id in site.ids:
-        host = site.hosts[id]
+    target.network.heal()
+    for id in target.ids:
+        host = target.hosts[id]
         host.disk.repair()
         host.steps_per_tick = 2
         if not host.is_up:

@@ -1,12 +1,14 @@
 """The history of the simulated store, recorded by watchers on all members, which must agree.
 
-Every member has a watcher of all keys. The first to report a revision writes it into the history; all others must report the
-same. So the history comes only from the public interface, and responses to clients (checkers.py) are compared with what a real
-watcher would see.
+Every member has a watcher of all keys. The first to report a revision writes it into the history; the other watchers
+must report the same. So the history comes only from the public interface, and responses to clients (checkers.py) are
+compared with what a real watcher would see.
 
-Checked for each member are etcd's watch guarantees: events are ordered, unique, reliable (no revision is left out) and atomic
+etcd's watch guarantees are checked for each member: events are ordered, unique, reliable (no revision is left out) and atomic
 (all events of a revision at once). Across members the events must be equal. And no value is written twice: written values are
 unique, so a value in two revisions means that a proposal was applied twice.
+
+Upstream: etcd's tests/robustness/validate/watch.go.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ class Violation(AssertionError):
 
 
 class KeyChange(NamedTuple):
-    """One event: value is None for a delete."""
+    """One watch event. `value` is None for a delete."""
 
     key: bytes
     value: bytes | None
@@ -31,7 +33,7 @@ class KeyChange(NamedTuple):
 
 
 def decode_changes(events: bytes) -> dict[int, tuple[KeyChange, ...]]:
-    """The events of a WatchResponse by revision."""
+    """Decodes the events of a WatchResponse, grouped by revision."""
     changes: dict[int, tuple[KeyChange, ...]] = {}
     for event in pb.WatchResponse.FromString(events).events:
         kv = event.kv
@@ -57,15 +59,15 @@ class ChangeHistory:
         self._keys: dict[bytes, list[KeyState]] = {}
         self._values: dict[bytes, int] = {}
 
-    def record(self, who: str, revision: int, changes: tuple[KeyChange, ...]) -> None:
-        """Adds the changes that member `who` reported. Raises Violation if another report differs."""
+    def record(self, reporter: str, revision: int, changes: tuple[KeyChange, ...]) -> None:
+        """Adds the changes that `reporter` observed. Raises Violation if another report differs."""
         known = self._changes.get(revision)
         if known is not None:
             if known != changes:
-                raise Violation(f"revision {revision} is {changes} at {who}, but was {known}")
+                raise Violation(f"revision {revision} is {changes} at {reporter}, but was {known}")
             return
         if revision != self.last_revision + 1:
-            raise Violation(f"{who} is the first to report revision {revision}, after {self.last_revision}")
+            raise Violation(f"{reporter} is the first to report revision {revision}, after {self.last_revision}")
         self.last_revision = revision
         self._changes[revision] = changes
         for change in changes:
@@ -76,11 +78,11 @@ class ChangeHistory:
                     raise Violation(f"value {change.value!r} was written at {first} and again at {revision}")
 
     def changes(self, revision: int) -> tuple[KeyChange, ...]:
-        """The changes of a revision; () for 1."""
+        """Returns the changes of a revision. Revision 1 has none."""
         return self._changes.get(revision, ())
 
     def at(self, key: bytes, revision: int) -> KeyState:
-        """The key after `revision`; mod_revision is 0 if it did not exist."""
+        """Returns the state of the key at `revision`. Its mod_revision is 0 if it did not exist."""
         found = KeyState(0, None)
         for written in reversed(self._keys.get(key, [])):
             if written.mod_revision <= revision:
@@ -92,13 +94,13 @@ class ChangeHistory:
 class EventSequence:
     """Checks the order of events from one member's watcher; a restart begins a new sequence."""
 
-    def __init__(self, history: ChangeHistory, who: str) -> None:
+    def __init__(self, history: ChangeHistory, reporter: str) -> None:
         self._history = history
-        self._who = who
+        self._reporter = reporter
         self.last_revision: int | None = None
 
     def begin(self, last_revision: int) -> None:
-        """The watcher starts: its first event must be of the revision after `last_revision`."""
+        """Starts the sequence: the first event must have the revision after `last_revision`."""
         self.last_revision = last_revision
 
     def add(self, changes: dict[int, tuple[KeyChange, ...]]) -> None:
@@ -106,6 +108,6 @@ class EventSequence:
         for revision, of_revision in changes.items():
             expected = None if self.last_revision is None else self.last_revision + 1
             if revision != expected:
-                raise Violation(f"{self._who} reports revision {revision}, expected {expected}")
+                raise Violation(f"{self._reporter} reports revision {revision}, expected {expected}")
             self.last_revision = revision
-            self._history.record(self._who, revision, of_revision)
+            self._history.record(self._reporter, revision, of_revision)

@@ -1,11 +1,11 @@
 """One simulated host: runs a member with its disk and clock.
 
-    UP ──stop, crash──▶ DOWN ──start──▶ UP        only the disk survives, without a part of what was not synced
-    UP ──pause──▶ PAUSED ──time over──▶ UP        the process does not run; messages to it wait
+    UP ──stop, crash──▶ DOWN ──start──▶ UP        only the disk survives, and unsynced data may be lost
+    UP ──pause──▶ PAUSED ──time over──▶ UP        the process does not run; messages to it are queued
 
-It drives the member like kvcluster/server: in each turn Ready, log, sync, send, advance. While a slow disk syncs, the member
-takes messages and ticks. A crash happens at one of the points in between. After a restart the state machine is rebuilt from the
-snapshot on the disk and by replaying the log.
+It drives the member like kvcluster/server: in each turn Ready, log, sync, send, advance. While a slow disk syncs, the
+member still processes messages and ticks. A crash happens at one of the points in between. After a restart the state
+machine is rebuilt from the snapshot on the disk and by replaying the log.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from kvcluster.sim.history import ChangeHistory, EventSequence, Violation, decod
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import Subscription
 
-EVERYTHING = b"\0"
-"""As key and range_end: all keys."""
+ALL_KEYS = b"\0"
+"""The key and range_end that select all keys."""
 
 MAX_TURNS = 10_000
 """The limit of Readies and background steps per member and simulation step. More indicate a livelock."""
 
 
 class CrashPoint(IntEnum):
-    """The point in its turn at which a member crashes. Only what was synced before certainly survives."""
+    """The point in its turn at which a member crashes. Only data that was synced before is sure to survive."""
 
     BEFORE_PERSIST = 0
     BEFORE_SYNC = 1
@@ -69,7 +69,7 @@ class SimulatedHost:
         self.member: Member | None = None
         self.steps_per_tick = 2
         self.due_ticks = 0
-        """Ticks by which the clock has jumped; all of them pass in the next step."""
+        """The ticks by which the clock has jumped. All of them are delivered in the next step."""
         self.paused_until = 0
         self.crash_point: CrashPoint | None = None
         self.sequence: EventSequence | None = None
@@ -97,7 +97,7 @@ class SimulatedHost:
             self._subscribe(2)
 
     def stop(self) -> None:
-        """Cuts the power, perhaps while something is being written. Pending calls get no response."""
+        """Cuts the power, perhaps during a write. Pending calls get no response."""
         if self.member is not None:
             self.disk.is_broken = True
             with suppress(OSError):
@@ -120,7 +120,7 @@ class SimulatedHost:
         return self.member is not None and now >= self.paused_until
 
     def receive(self, message: PeerMessage) -> None:
-        """Keeps a message for the next turn; it is lost if the host is down."""
+        """Queues a message for the next turn. It is lost if the host is down."""
         if self.member is not None:
             self._inbox.append(message)
 
@@ -150,17 +150,17 @@ class SimulatedHost:
                 break
             self._finish(member)
         else:
-            raise Violation(f"member {self.id} does not come to rest")
+            raise Violation(f"member {self.id} is in a livelock")
         if self._resubscribe_from is not None:
             self._subscribe(self._resubscribe_from)
         if all(member.background() for _ in range(MAX_TURNS)):
-            raise Violation(f"member {self.id} does not end its background work")
-        if now % 3 == 0 and self.storage.has_unsaved_snapshot:  # the log goes on while a snapshot is being written
+            raise Violation(f"member {self.id} does not finish its background work")
+        if now % 3 == 0 and self.storage.has_unsaved_snapshot:  # the log grows while a snapshot is being written
             with suppress(OSError):
                 self.storage.save_snapshot()
 
     def _log(self, ready: Ready, now: int) -> None:
-        """Gives a Ready to the storage, and a leader's new entries to the others (Raft thesis, 10.2.1)."""
+        """Persists a Ready, and sends a leader's new entries to its followers in parallel (Raft thesis, 10.2.1)."""
         self._reach(CrashPoint.BEFORE_PERSIST)
         if ready.snapshot is not None:
             self.storage.apply_snapshot(ready.snapshot)
@@ -206,7 +206,7 @@ class SimulatedHost:
         assert self.member is not None and self.sequence is not None
         self._resubscribe_from = None
         self.sequence.begin(start_revision - 1)
-        self._subscription = self.member.hub.subscribe(EVERYTHING, EVERYTHING, start_revision, receiver=self)
+        self._subscription = self.member.hub.subscribe(ALL_KEYS, ALL_KEYS, start_revision, receiver=self)
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         """Decodes the events as a client would, and checks them. Raises Violation."""
@@ -217,12 +217,12 @@ class SimulatedHost:
         return True
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
-        """The requested revision has been compacted: watches again from the oldest one available."""
+        """Handles a compacted start revision: the next turn watches again from the oldest available one."""
         self._resubscribe_from = compact_revision
 
 
 def _may_overtake_sync(message: PeerMessage, ready: Ready) -> bool:
-    """Whether it is about leases, or an append that does not say that any of the entries to sync is committed."""
+    """Whether a message may be sent before the sync: a lease message, or an append that commits no unsynced entry."""
     return not isinstance(message, Message) or (
         message.type is MessageType.APP and bool(ready.entries) and message.commit < ready.entries[0].index
     )
@@ -233,9 +233,9 @@ def build_record(id: int) -> MemberRecord:
 
 
 def change_members(leader: Member, id: int, *, size: int, is_learner: bool, is_up: Callable[[int], bool]) -> None:
-    """Promotes member `id` if it is a learner, removes it if there are more than `size` members, and otherwise adds a new one.
+    """Promotes member `id` if it is a learner, removes it if there are more than `size` members, or adds a member.
 
-    is_learner: whether the new one begins as a learner. Nothing happens where etcd rejects the change.
+    A new member starts as a learner if `is_learner` is set. Nothing happens where etcd rejects the change.
     """
     known = leader.membership
     names = {record.id: record.name for record in leader.members() if record.name}
@@ -253,7 +253,7 @@ def change_members(leader: Member, id: int, *, size: int, is_learner: bool, is_u
             new = build_record(max([*known.members, *known.removed]) + 1)
             _propose(leader, membership.add(known, names, new.id, new.peer_urls, is_learner, is_up))
         elif id != leader.id or len(known.voters) != 2:
-            # A leader that removes itself from two may stop before the other one knows that it is the only voter now.
+            # If a leader removes itself from two voters, it may stop before its peer learns that it is the only voter.
             _propose(leader, membership.remove(known, names, id, leader.id, is_up, is_healthy=is_up))
 
 

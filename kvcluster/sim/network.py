@@ -1,4 +1,4 @@
-"""The simulated network: drops, delays, duplicates and reorders messages, and cuts links, all by the seed.
+"""The simulated network: drops, delays, duplicates and reorders messages, and cuts links, deterministically.
 
 Messages are encoded as for sockets, so the codec is tested too. Time is counted in steps of the simulation. Delays vary, so
 messages overtake each other. A cut affects one direction; a partition consists of several cuts. Messages in flight when a link is
@@ -6,6 +6,8 @@ cut still arrive, which is what makes former leaders dangerous.
 
 It never duplicates a forwarded proposal: raft cannot recognize a duplicate, so it would be applied twice. Transports over streams
 do not duplicate messages either.
+
+Upstream: the network of etcd-io/raft's package rafttest.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from kvcluster.raft import Message, MessageType
 
 @dataclass(frozen=True, kw_only=True)
 class NetworkOptions:
-    """Probabilities are per message. `max_in_flight` limits the whole network; further messages are dropped."""
+    """Fault rates and delays. Probabilities are per message. Messages beyond `max_in_flight` in total are dropped."""
 
     drop: float = 0.05
     duplicate: float = 0.03
@@ -32,7 +34,7 @@ class NetworkOptions:
 
 
 class Network:
-    """Members are identified by id. `send` adds messages, `deliver` returns those that have arrived."""
+    """The network between members, which are identified by ID. `send` adds messages, and `deliver` yields them."""
 
     def __init__(self, random: Random, options: NetworkOptions) -> None:
         self._random = random
@@ -75,7 +77,7 @@ class Network:
         heappush(self._in_flight, (due, self._order, to, data))
 
     def deliver(self, now: int) -> Iterable[PeerMessage]:
-        """The messages that have arrived by step `now`, in order of arrival."""
+        """Yields the messages that have arrived by step `now`, in order of arrival."""
         while self._in_flight and self._in_flight[0][0] <= now:
             yield decode_peer_message(heappop(self._in_flight)[3])
 
@@ -88,6 +90,6 @@ class Network:
         self._cut.clear()
 
     def calm_down(self) -> None:
-        """Ends all faults and sets every delay to one step, for the end of a run."""
+        """Heals all faults and sets every delay to one step, for the recovery phase of a run."""
         self.heal()
         self._calm = True

@@ -5,11 +5,11 @@ clock, a file or the system's random numbers. Each component has its own random 
 fault rate does not change what the clients do. The same seed gives the same trace on every host and for any PYTHONHASHSEED;
 compare `SimulationReport.trace_hash`.
 
-In each step:
-    faults happen or are repaired · clients call · the network delivers · every host runs · checkers compare
+In each step, faults are injected or healed, clients send requests, the network delivers messages, every host runs, and
+the checkers compare.
 
-After the last step all faults end. The cluster must then recover within a limited time and complete all calls, and its members
-must be equal.
+After the last step all faults are healed. The cluster must then recover within a limited time and complete all calls,
+and its members must be equal.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from kvcluster.sim.workload import SimulatedWorkload, WorkloadOptions
 
 @dataclass(frozen=True, kw_only=True)
 class SimulationOptions:
-    """Sizes and limits of a run; the defaults are those of the command."""
+    """The sizes and limits of a run. The defaults are those of the command line."""
 
     members: int = 3
     steps: int = 1500
     calm_steps: int = 2000
     watchers: int = 3
     compare_logs_every: int = 50
-    # Settings of the members; small, so that rare situations happen in every run.
+    # The settings of the members are small, so that rare situations occur in every run.
     election_ticks: int = 10
     snapshot_entries: int = 40
     catch_up_entries: int = 10
@@ -53,7 +53,7 @@ class SimulationOptions:
 
 @dataclass(frozen=True, kw_only=True)
 class SimulationReport:
-    """Counts of a run without a violation."""
+    """The statistics of a run without a violation."""
 
     seed: int
     steps: int
@@ -75,12 +75,12 @@ class SimulationReport:
 
 
 class Simulation:
-    """One run. Implements `FaultTarget`, which faults act on, and `MemberAccess`, through which clients call members."""
+    """One simulation run. It implements `FaultTarget` for faults, and `MemberAccess` for clients."""
 
     def __init__(
         self, seed: int, options: SimulationOptions | None = None, trace: Callable[[str], None] | None = None
     ) -> None:
-        """`trace` is called with every line that is included in the trace's hash."""
+        """Builds the cluster. The callback `trace` gets every line that is included in the trace's hash."""
         self.seed = seed
         self.options = options or SimulationOptions()
         self.now = 0
@@ -125,9 +125,9 @@ class Simulation:
         self.log_matching.see_committed(id, entries)
         self.lease_expiry.see_committed(id, entries)
 
-    def note(self, text: str) -> None:
+    def note(self, message: str) -> None:
         """Adds a line to the trace."""
-        line = f"{self.now} {text}"
+        line = f"{self.now} {message}"
         self._hash.update(line.encode())
         if self._print is not None:
             self._print(line)
@@ -135,7 +135,7 @@ class Simulation:
     # ---- the run ----
 
     def run(self) -> SimulationReport:
-        """Raises Violation."""
+        """Runs all steps and the recovery phase, and returns the report. Raises Violation."""
         for host in self.hosts.values():
             host.start()
         for _ in range(self.options.steps):
@@ -155,7 +155,7 @@ class Simulation:
         )
 
     def step(self, *, faults: bool = True, call: float | None = None) -> None:
-        """Runs one step of all components. call: as in WorkloadOptions, for this step."""
+        """Runs one step of all components. `call` overrides WorkloadOptions.call for this step."""
         self.now += 1
         if faults:
             broken = self.faults.step(self.now, self)
@@ -208,7 +208,7 @@ class Simulation:
         self._ids = [record.id for record in records]
         for id in self._ids:
             if id not in self.hosts:
-                # Until the new member has started, the others do not know its name and client URLs.
+                # Until the new member has started, its peers do not have its name and client URLs.
                 known = tuple(build_record(id) if record.id == id else record for record in records)
                 self.hosts[id] = self._build_host(id, known, member.cluster_id)
                 self.hosts[id].start()
@@ -217,7 +217,7 @@ class Simulation:
         self.log_matching.compare({id: host.storage for id, host in self.hosts.items()})
 
     def _recover(self) -> None:
-        """Ends all faults. Raises Violation if the cluster does not recover within the limit."""
+        """Heals all faults. Raises Violation if the cluster does not recover within the limit."""
         self.network.calm_down()
         repair(self)
         for host in self.hosts.values():
@@ -230,13 +230,13 @@ class Simulation:
         self._compare_logs()
         self.linearizability.finish()
 
-    def _run_until(self, is_done: Callable[[], bool], otherwise: str, call: float = 0.0) -> None:
+    def _run_until(self, is_done: Callable[[], bool], failure: str, call: float = 0.0) -> None:
         for _ in range(self.options.calm_steps):
             if is_done():
                 return
             self._stop_removed()
             self.step(faults=False, call=call)
-        raise Violation(f"{otherwise}, {self.options.calm_steps} steps after the last fault")
+        raise Violation(f"{failure}, {self.options.calm_steps} steps after the last fault")
 
     def _stop_removed(self) -> None:
         """Stops removed members that have not learned of their removal.
@@ -254,10 +254,10 @@ class Simulation:
         if any(member is None for member in members) or self.find_leader() is None:
             return False
         applied = [(member.applied_index, member.commit_index) for member in members if member is not None]
-        told = [host.sequence.last_revision for host in hosts if host.sequence is not None]
-        told += [watcher.revision for watcher in self.watchers]
+        delivered = [host.sequence.last_revision for host in hosts if host.sequence is not None]
+        delivered += [watcher.revision for watcher in self.watchers]
         return all(pair == (applied[0][0], applied[0][0]) for pair in applied) and all(
-            revision == self.history.last_revision for revision in told
+            revision == self.history.last_revision for revision in delivered
         )
 
     # ---- FaultTarget and MemberAccess ----
@@ -267,7 +267,7 @@ class Simulation:
         return self._ids
 
     def find_leader(self) -> int | None:
-        """The leader with the newest term, or None."""
+        """Returns the leader with the highest term, or None."""
         newest: Member | None = None
         for host in self.hosts.values():
             member = host.member
@@ -295,7 +295,7 @@ class Simulation:
 def build_member_config(
     id: int, records: tuple[MemberRecord, ...], seed: int, options: SimulationOptions, joins_cluster_id: int
 ) -> MemberConfig:
-    """The configuration that the command line would give, except for the sizes."""
+    """Returns the configuration that the command line would give, except for the sizes."""
     return MemberConfig(
         id=id,
         members=records,

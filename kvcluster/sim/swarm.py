@@ -1,7 +1,7 @@
 """Chooses random options for each seed: which faults happen, and how often ("swarm testing").
 
 A run with a little of every fault misses bugs that need much of one fault and none of another (Groce et al., "Swarm Testing",
-2012): a double vote needs restarts during elections, a compacted log matters only to a member that was away for long. So each
+2012): a double vote needs restarts during elections, a compacted log matters only to a member that was down for long. So each
 seed draws a few, some or most of the faults, and their frequency and duration, the loss rate and the load.
 """
 
@@ -21,17 +21,17 @@ RESTARTS = SimulationOptions(
     faults=FaultOptions(rate=0.1, max_steps=10, names=("restart", "restart all")),
     workload=WorkloadOptions(clients=1, call=0.1),
 )
-"""Many restarts during elections, for bugs that need a message to arrive after its recipient has restarted."""
+"""Options with many restarts during elections, for bugs that need a message to reach a restarted member."""
 
 
 def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.steps) -> SimulationOptions:
-    """The options of a seed; always the same for the same seed. One seed in ten has RESTARTS."""
+    """Returns the options of a seed, deterministically. One seed in ten gets RESTARTS."""
     random = Random(f"{seed} swarm")
     if random.random() < 0.1:
         return replace(RESTARTS, members=members, steps=steps)
     share = random.choice([0.15, 0.4, 0.7])
     names = [name for name in FAULTS if random.random() < share]
-    # Repairs keep up with faults: the cluster is broken for a fifth to half of the time, otherwise it would make no progress.
+    # Healing keeps up with faults: the cluster is faulty for a fifth to half of the time, so that it makes progress.
     rate = random.choice([0.003, 0.01, 0.03, 0.1])
     max_steps = int(random.choice([0.5, 1.0, 2.0]) / rate)
     return SimulationOptions(

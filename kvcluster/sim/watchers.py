@@ -1,11 +1,14 @@
 """The simulated watchers: they are slow and move between members, but must still get every event exactly once.
 
-A watcher does what etcd's clients do. It watches a range of keys at one member. When that member fails, and sometimes without a
-reason, it continues at another one, after the last revision that it has received; the other member may not have reached that yet.
-At times it accepts no events, so the hub must remember what it needs. It skips what was compacted meanwhile.
+A watcher behaves like etcd's clients. It watches a key range on one member. When that member fails, and sometimes
+without a reason, it resumes on another one after the last revision that it has received; that member may not have
+reached the revision yet. At times it applies backpressure, so the hub must track its position. It skips revisions that
+were compacted meanwhile.
 
-Checked against the history are etcd's watch guarantees: events are ordered, unique, atomic and reliable, and a watch can be
-resumed. A progress notification, which may be sent while a watcher is synced, comes after all events up to its revision.
+etcd's watch guarantees are checked against the history: events are ordered, unique, atomic and reliable, and a watch is
+resumable. A progress notification, which may be sent while a watcher is synced, follows all events up to its revision.
+
+Upstream: etcd's tests/robustness/validate/watch.go.
 """
 
 from __future__ import annotations
@@ -18,11 +21,11 @@ from kvcluster.sim.workload import MemberAccess
 from kvcluster.watch import Subscription
 
 RANGES = [(b"\0", b"\0"), (b"r0", b""), (b"l", b"m")]
-"""(key, range_end): all keys, the first register, the keys with leases."""
+"""The watched ranges as (key, range_end): all keys, the first register, and the keys with leases."""
 
 
 class SimulatedWatcher:
-    """Implements the hub's EventReceiver. The simulation calls `step` once per step, before the members run."""
+    """A watch client that implements the hub's EventReceiver. Its `step` runs once per step, before the members."""
 
     def __init__(self, random: Random, members: MemberAccess, history: ChangeHistory, number: int) -> None:
         self._random = random
@@ -36,10 +39,10 @@ class SimulatedWatcher:
         self._events: dict[int, tuple[KeyChange, ...]] = {}
         self._checked_revision = 1
         self.revision = 1
-        """All events up to this revision have arrived, according to the members."""
+        """The revision up to which all events have been delivered, according to the members."""
 
     def step(self, *, is_calm: bool) -> None:
-        """Moves, pauses or resumes. is_calm: never pauses, and moves only if the member is down."""
+        """Moves, pauses or resumes the watch. With `is_calm`, it never pauses, and moves only if the member is down."""
         member, random = self._member, self._random
         if member is None or self._members.find_member(member.id) is not member:
             self._move()
@@ -53,7 +56,7 @@ class SimulatedWatcher:
         self._check()
 
     def _move(self) -> None:
-        """Continues at a random member; one time in ten with a new watch, which starts at the current revision of that member."""
+        """Resumes on a random member. One time in ten, starts a new watch at that member's current revision instead."""
         if self._member is not None and self._subscription is not None:
             self._member.hub.cancel(self._subscription)
         self._subscription = None
@@ -82,20 +85,20 @@ class SimulatedWatcher:
 
     def _reach(self, revision: int) -> None:
         if revision < self.revision:
-            raise Violation(f"{self._name} is told revision {revision} after {self.revision}")
+            raise Violation(f"{self._name} is notified of revision {revision} after {self.revision}")
         self.revision = revision
 
     def _check(self) -> None:
-        """Compares what has arrived with the history, as far as that goes."""
+        """Compares the received events with the history, up to the history's last revision."""
         end = min(self.revision, self._history.last_revision)
         for revision in range(self._checked_revision + 1, end + 1):
-            expected = tuple(change for change in self._history.changes(revision) if self._wants(change.key))
+            expected = tuple(change for change in self._history.changes(revision) if self._is_watched(change.key))
             events = self._events.pop(revision, ())
             if events != expected:
                 raise Violation(f"{self._name} was sent {events} of revision {revision}, expected {expected}")
             self._checked_revision = revision
 
-    def _wants(self, key: bytes) -> bool:
+    def _is_watched(self, key: bytes) -> bool:
         if not self._range_end:
             return key == self._key
         return key >= self._key and (self._range_end == b"\0" or key < self._range_end)
@@ -113,7 +116,7 @@ class SimulatedWatcher:
         return True
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
-        """The next events are gone: watches again from the oldest revision left, with the next step."""
+        """Handles a compaction of the next events: the next step watches again from the oldest available revision."""
         if compact_revision <= self.revision + 1:
             raise Violation(f"{self._name} needs {self.revision + 1}, which was not compacted at {compact_revision}")
         self._begin_after(compact_revision - 1)

@@ -6,6 +6,8 @@ in the run. Responses go to the Linearizability checker. Calls without a respons
 history if they took effect.
 
 Keys b"r0".. are registers (put, delete, swap, read). Keys b"l0".. belong to leases, which expire by themselves.
+
+Upstream: etcd's tests/robustness/traffic.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ class MemberAccess(Protocol):
     def ids(self) -> Sequence[int]: ...
 
     def find_member(self, id: int) -> Member | None:
-        """The running member, or None while it is down or paused."""
+        """Returns the running member, or None while it is down or paused."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,7 +40,7 @@ class WorkloadOptions:
 
     Attributes:
         call: The probability that a client begins a call in a step.
-        weights: How often each kind of call is chosen.
+        weights: The relative frequency of each operation type.
     """
 
     clients: int = 5
@@ -59,9 +61,9 @@ class WorkloadOptions:
 
 
 class SimulatedClient:
-    """One caller. `seen`: the mod_revision of each register when it was last read, which its swaps expect."""
+    """One sequential client. `seen` has each register's mod_revision at its last read, which swaps expect."""
 
-    __slots__ = ("number", "member", "pending", "seen", "lease", "asked_lease", "calls")
+    __slots__ = ("number", "member", "pending", "seen", "lease", "queried_lease", "calls")
 
     def __init__(self, number: int, member: int) -> None:
         self.number = number
@@ -69,8 +71,8 @@ class SimulatedClient:
         self.pending: Operation | None = None
         self.seen: dict[bytes, int] = {}
         self.lease = 0
-        self.asked_lease = 0
-        """The lease that the client has asked for last; a new one is asked for at once, as sessions do."""
+        self.queried_lease = 0
+        """The lease that the client queried last. It queries a new lease at once, as sessions do."""
         self.calls = 0
 
 
@@ -89,7 +91,7 @@ class SimulatedWorkload:
         self._options = options
         self._members = members
         self._checker = checker
-        self._lease_ends = lease_expiry
+        self._lease_expiry = lease_expiry
         self._clients = [SimulatedClient(n, members.ids[n % len(members.ids)]) for n in range(options.clients)]
         self._kinds = [kind for kind, _ in options.weights]
         self._weights = [weight for _, weight in options.weights]
@@ -120,7 +122,7 @@ class SimulatedWorkload:
             client.member = self._random.choice(self._members.ids)
             return
         (kind,) = self._random.choices(self._kinds, self._weights)
-        if client.lease != client.asked_lease:
+        if client.lease != client.queried_lease:
             kind = Kind.RENEW
         operation = Operation(kind, client.number, client.member, now, self._checker.newest_acknowledged)
         operation.key = b"r%d" % self._random.randrange(self._options.registers)
@@ -129,7 +131,7 @@ class SimulatedWorkload:
         operation.value = b"%d.%d" % (client.number, client.calls)
         _CALLS[kind](self, client, member, operation)
 
-    # One method for each kind of call: builds the request bytes and interprets the response.
+    # One method for each operation type, which builds the request and interprets the response.
 
     def _put(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
         if client.lease and self._random.random() < 0.3:
@@ -165,20 +167,20 @@ class SimulatedWorkload:
         self._propose(client, member, operation, ops.COMPACT, request.SerializeToString(), _record_nothing)
 
     def _renew(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
-        """Renews the client's lease, or asks for its remaining time, at any member: clients spread their calls."""
+        """Renews the client's lease, or queries its TTL, on any member, because clients balance their calls."""
         member = self._members.find_member(self._members.ids[client.calls % len(self._members.ids)]) or member
         operation.member = member.id
-        lease = operation.lease = client.asked_lease = client.lease
-        had_seen_end = self._lease_ends.has_seen_end(member.id, lease)
+        lease = operation.lease = client.queried_lease = client.lease
+        had_seen_revocation = self._lease_expiry.has_seen_revocation(member.id, lease)
         completed = _Once(operation)
 
         def done(response: LeaseResponse | EtcdError) -> None:
             completed.now()
             if isinstance(response, LeaseResponse) and lease:
                 is_alive = response.granted_ttl_s > 0
-                self._lease_ends.see_response(operation, is_alive=is_alive, had_seen_end=had_seen_end)
+                self._lease_expiry.see_response(operation, is_alive=is_alive, had_seen_revocation=had_seen_revocation)
                 if not is_alive and client.lease == lease:
-                    client.lease = client.asked_lease = 0
+                    client.lease = client.queried_lease = 0
             self._complete(client, operation, response if isinstance(response, EtcdError) else None)
 
         requests = member.leader_requests
@@ -190,13 +192,13 @@ class SimulatedWorkload:
         def done(error: Exception | None) -> None:
             completed.now()
             if error is None:
-                _look(member, operation)
+                _read_store(member, operation)
             self._complete(client, operation, error)
 
         member.read_barrier(done)
 
     def _stale_read(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
-        _look(member, operation)
+        _read_store(member, operation)
         self._complete(client, operation, None)
 
     def _propose(
@@ -220,7 +222,7 @@ class SimulatedWorkload:
         member.propose(op, payload, done)
 
     def _complete(self, client: SimulatedClient, operation: Operation, error: Exception | None) -> None:
-        """Handles a response. If the client has given up the call, the response is ignored."""
+        """Handles a response. It is ignored if the call has timed out."""
         if client.pending is not operation:
             return
         client.pending = None
@@ -264,7 +266,7 @@ class _Once:
         self._was_called = True
 
 
-def _look(member: Member, operation: Operation) -> None:
+def _read_store(member: Member, operation: Operation) -> None:
     kv = member.store.get(operation.key)
     operation.revision = member.store.revision
     if kv is not None:

@@ -1,6 +1,8 @@
-"""Injectable clocks and exponential backoff. Upstream: k8s.io/utils/clock.
+"""Injectable clocks and exponential backoff.
 
 Servers use `SystemClock`; tests pass their own clock to control time. Pure packages take no clock; they count ticks.
+
+Upstream: k8s.io/utils/clock.
 """
 
 from __future__ import annotations

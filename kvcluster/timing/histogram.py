@@ -1,4 +1,7 @@
-"""Latency histograms for Prometheus metrics, with etcd's buckets."""
+"""Latency histograms for Prometheus metrics, with etcd's buckets.
+
+Upstream: prometheus/client_golang, prometheus/histogram.go.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ NETWORK_LIMITS_S = READ_LIMITS_S[:16]
 
 
 class Histogram:
-    """The latencies of one kind of operation. One thread may record them while another reads them.
+    """A histogram of the latencies of one operation. One thread may record while another reads.
 
     Args:
         limits_s: The upper bounds of the buckets, in seconds.
@@ -29,9 +32,9 @@ class Histogram:
 
     def measure(self, work: Callable[[], object]) -> float:
         """Calls work(), and returns how many seconds it took. Only work that succeeds is counted."""
-        begun = perf_counter()
+        start_s = perf_counter()
         work()
-        taken_s = perf_counter() - begun
+        taken_s = perf_counter() - start_s
         self.add(taken_s)
         return taken_s
 

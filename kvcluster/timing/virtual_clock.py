@@ -5,18 +5,20 @@
         await clock.advance(600)                # runs every timer of these 600 s in order, each with all of its consequences
 
     clock = VirtualClock("manual")
-    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:    # the loop tells the clock when it has nothing to do
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:    # the loop notifies the clock when it is idle
         runner.run(main(clock))
 
-    mode        passes by itself      waits that are skipped when nothing else is left to do
+    mode        passes by itself      waits that are skipped when the loop is idle
     "real"      yes                   none
     "manual"    no                    of work, up to SHORT_S; otherwise no pod could start
     "auto"      yes                   of work; before a long one, clients have QUIET_S to act
 
-There are two kinds of timers. Work is something to do later, such as a retry or an eviction. Routine is periodic or far
-in the future, such as heartbeats and schedules; its timers are created with `clock.routine`, and the clock never skips to them.
+There are two kinds of timers. Work timers are pending actions, such as a retry or an eviction. Routine timers are periodic
+or distant, such as heartbeats and schedules. They are created with `clock.routine`, and the clock never skips to them.
 
 Sockets, requests and Raft use real time, so advancing the clock breaks no connection.
+
+Upstream: k8s.io/utils/clock/testing (FakeClock).
 """
 
 from __future__ import annotations
@@ -33,20 +35,22 @@ TIME_MODES = ("real", "manual", "auto")
 SHORT_S = 1.0
 QUIET_S = 0.01
 MIN_PURGE = 64
-"""Cancelled timers are removed from a heap whenever it has doubled, and has at least so many."""
+"""The minimum heap size for a purge. Cancelled timers are purged whenever the heap has doubled."""
 LAST_S = 253_402_300_799.0
 """The end of the year 9999, in seconds since the epoch: Kubernetes' timestamps have four digits for the year."""
 
 
 class _Loop(asyncio.SelectorEventLoop):
-    """Calls `when_idle` when no callback is ready and no socket has data. It returns whether it has scheduled something.
+    """An event loop that calls `when_idle` when no callback is ready and no socket has data.
 
-    traffic: how often sockets had data.
+    Attributes:
+        when_idle: The idle callback. It returns whether it has scheduled something.
+        io_count: The number of polls in which sockets had data.
     """
 
     def __init__(self, when_idle: Callable[[], bool]) -> None:
         self.when_idle = when_idle
-        self.traffic = 0
+        self.io_count = 0
         super().__init__(_Selector(self))
 
 
@@ -56,24 +60,24 @@ class _Selector(selectors.DefaultSelector):
         self._loop = loop
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """timeout: 0 if callbacks are ready; a longer one, or None, if the loop has nothing to do until then."""
+        """Polls the sockets, and calls `when_idle` before it blocks. `timeout` is 0 if callbacks are ready."""
         found = super().select(0)
         if not found and (timeout is None or timeout > 0):
             if self._loop.when_idle():
                 return []
             found = super().select(timeout)
-        self._loop.traffic += bool(found)
+        self._loop.io_count += bool(found)
         return found
 
 
 class ClockFollower(Protocol):
-    """Something else that follows the clock's time, such as the leases of a store."""
+    """A component with its own timers that follows the clock, such as the leases of a store."""
 
     def next_due_s(self) -> float | None:
-        """Seconds until the next event of the follower, in the clock's time; None if none is planned."""
+        """Returns the seconds of clock time until the follower's next event, or None if none is scheduled."""
 
     def catch_up(self) -> None:
-        """Called after the clock was moved."""
+        """Processes the events that are due. The clock calls it after it has advanced."""
 
 
 class _Timer:
@@ -90,19 +94,19 @@ class _Timer:
         self.callback, self.args = _do_nothing, ()
 
     def run(self) -> None:
-        """Called by the loop soon after the timer is due; it may have been cancelled in between."""
+        """Runs the callback. The timer may have been cancelled since it became due."""
         self.callback(*self.args)
 
 
 def _do_nothing() -> None:
-    """The callback of a cancelled timer."""
+    """Replaces the callback of a cancelled timer."""
 
 
 _Heap = list[tuple[float, int, _Timer]]
 
 
 class _Timers:
-    """One kind of timers of a clock."""
+    """A heap of timers: either the work timers or the routine timers of a clock."""
 
     def __init__(self, clock: VirtualClock) -> None:
         self._clock = clock
@@ -145,7 +149,7 @@ class _Timers:
             timer.cancel()
 
     def next_due_s(self) -> float | None:
-        """The time of the earliest timer, on the clock; None if there is none."""
+        """Returns the monotonic due time of the earliest timer, or None if there is none."""
         while self.heap and self.heap[0][2].is_cancelled:
             heapq.heappop(self.heap)
         return self.heap[0][0] if self.heap else None
@@ -185,7 +189,7 @@ class VirtualClock(_Timers):
         self._flows = mode != "manual"
         self._skips_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
         self._epoch_s = time.time() if start_s is None else start_s
-        self._moved_s = 0.0  # how far the clock was moved
+        self._moved_s = 0.0  # the total time that was skipped
         self._began_s = 0.0
         self._sequence = 0
         self._alarm: asyncio.TimerHandle | None = None
@@ -194,7 +198,7 @@ class VirtualClock(_Timers):
         self._advancing: asyncio.Future[None] | None = None
         self._settling: list[asyncio.Future[None]] = []
         self._quiet_check: asyncio.TimerHandle | None = None
-        self._quiet_traffic = -1  # what `loop.traffic` was when there had been none for QUIET_S
+        self._quiet_io_count = -1  # `loop.io_count` when the sockets had been quiet for QUIET_S
 
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
         """Creates the event loop of this clock. Pass this method as a `loop_factory`."""
@@ -205,20 +209,20 @@ class VirtualClock(_Timers):
     @property
     def loop(self) -> _Loop:
         if self._loop is None:
-            raise RuntimeError("the clock needs an event loop that it has made: use new_event_loop")
+            raise RuntimeError("the clock needs an event loop that it has created: use new_event_loop")
         return self._loop
 
     # -- reading and timers ---------------------------------------------------------------------------------------------
 
     def now_s(self) -> float:
-        """The time of the clock, in seconds since the epoch."""
+        """Returns the time of the clock, in seconds since the epoch."""
         return self._epoch_s + self.monotonic_s()
 
     def monotonic_s(self) -> float:
         return self._moved_s + (self.loop.time() - self._began_s if self._flows else 0.0)
 
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
-        """Called by `call_later`."""
+        """Adds a timer to a heap, for `call_later`."""
         self._sequence += 1
         due_s = self.monotonic_s() + max(delay_s, 0.0)
         heapq.heappush(heap, (due_s, self._sequence, timer))
@@ -226,7 +230,7 @@ class VirtualClock(_Timers):
             self._set_alarm()
 
     def follow(self, follower: ClockFollower) -> None:
-        """Tells the follower whenever the clock is moved, until `unfollow`."""
+        """Registers a follower, which is notified whenever the clock advances, until `unfollow`."""
         self._followers.append(follower)
 
     def unfollow(self, follower: ClockFollower) -> None:
@@ -238,9 +242,9 @@ class VirtualClock(_Timers):
             self._alarm.cancel()
             self._alarm = None
         if due_s is not None:
-            self._alarm = self.loop.call_later(max(due_s - self.monotonic_s(), 0.0), self._ring)
+            self._alarm = self.loop.call_later(max(due_s - self.monotonic_s(), 0.0), self._on_alarm)
 
-    def _ring(self) -> None:
+    def _on_alarm(self) -> None:
         self._alarm = None
         self._run_due()
         self._set_alarm()
@@ -255,7 +259,7 @@ class VirtualClock(_Timers):
             heap = self.heap if self.heap and self.heap[0][0] == due_s else self.routine_timers.heap
             self.loop.call_soon(heapq.heappop(heap)[2].run)
 
-    # -- moving ---------------------------------------------------------------------------------------------------------
+    # -- advancing ------------------------------------------------------------------------------------------------------
 
     async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0) -> None:
         """Advances the clock by the sum of the arguments.
@@ -302,7 +306,7 @@ class VirtualClock(_Timers):
         await settled
 
     def _idle(self) -> bool:
-        """Called by the loop when it has nothing to do. Returns True if there is something to do now."""
+        """Skips time or wakes `settle` when the loop is idle. Returns True if it has scheduled something."""
         now_s, work_s = self.monotonic_s(), self.next_due_s()
         if self._advancing is not None and self._target_s is not None and not self._advancing.done():
             due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
@@ -313,13 +317,13 @@ class VirtualClock(_Timers):
                 self._advancing.set_result(None)
             return True
         if work_s is not None and work_s - now_s <= self._skips_s:
-            if work_s - now_s <= SHORT_S or self._quiet_traffic == self.loop.traffic:
+            if work_s - now_s <= SHORT_S or self._quiet_io_count == self.loop.io_count:
                 due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
                 assert due_s is not None
-                self._move(due_s - now_s)  # routine on the way runs at its own time
+                self._move(due_s - now_s)  # routine timers on the way run at their own times
                 return True
             if self._quiet_check is None:
-                self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.traffic)
+                self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.io_count)
                 return True  # so that the loop takes this timer into account
             return False
         if self._settling and (work_s is None or not self._flows):
@@ -329,10 +333,10 @@ class VirtualClock(_Timers):
             return True
         return False
 
-    def _end_quiet_check(self, traffic: int) -> None:
-        """QUIET_S have passed since there were `traffic` messages; the loop calls `_idle` again."""
+    def _end_quiet_check(self, io_count: int) -> None:
+        """Records that QUIET_S has passed since the loop had this `io_count`. The loop then calls `_idle` again."""
         self._quiet_check = None
-        self._quiet_traffic = traffic
+        self._quiet_io_count = io_count
 
     def _followers_due(self, now_s: float) -> list[float]:
         due = [follower.next_due_s() for follower in self._followers]

@@ -1,4 +1,4 @@
-"""`python -m kvcluster.torture`: prints a line per round and a summary; exit status 1 for a violation."""
+"""`python -m kvcluster.torture`: prints a line per round and a summary, and exits with 1 on a violation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kvcluster.torture.run import torture
 def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m kvcluster.torture",
-        description="Kills, freezes and replaces the processes of a three-member store while clients use it, and checks "
+        description="Kills, pauses and replaces the processes of a three-member store while clients use it, and checks "
         "every response.",
     )
     parser.add_argument("--rounds", type=int, default=20, metavar="N", help="number of faults (default: 20)")

@@ -1,6 +1,8 @@
 """The faults of the chaos test, which kill or pause members. Afterwards three members run and vote again.
 
-A killed member comes back with its data if it has a disk; otherwise a new one replaces it.
+A killed member restarts with its data if it has a disk; otherwise a new one replaces it.
+
+Upstream: etcd's tests/robustness/failpoint.
 """
 
 from __future__ import annotations
@@ -15,11 +17,11 @@ from kvcluster.errors import KvClusterError
 from kvcluster.torture.load import LoadProgress
 
 ELECTION_S = 0.6
-"""Longer than the election timeout of the tortured members."""
+"""A wait that is longer than the members' election timeout."""
 
 
 class TortureCluster:
-    """The cluster as faults see it. Members are identified by name."""
+    """The cluster that faults act on. Members are identified by name."""
 
     def __init__(self, cluster: ProcessCluster, progress: LoadProgress, random: Random) -> None:
         self.cluster = cluster
@@ -28,7 +30,7 @@ class TortureCluster:
         self.names = [member.name for member in cluster.members]
 
     def others(self, name: str) -> list[str]:
-        """The other members, in random order."""
+        """Returns the other members, in random order."""
         others = [other for other in self.names if other != name]
         return self.random.sample(others, len(others))
 
@@ -44,73 +46,73 @@ class TortureCluster:
                 await self.cluster.faults.resume(name)
 
     async def kill_and_start(self, name: str) -> None:
-        """Kills a member with SIGKILL, waits until the others work, and starts it again."""
+        """Kills a member with SIGKILL, waits until its peers serve requests, and restarts it."""
         await self.cluster.faults.kill(name)
         await self.progress.more(self.others(name))
         await self.cluster.start_member(name)
 
 
-async def kill_leader(site: TortureCluster) -> None:
-    await site.kill_and_start(await site.cluster.wait_leader())
+async def kill_leader(target: TortureCluster) -> None:
+    await target.kill_and_start(await target.cluster.wait_leader())
 
 
-async def kill_follower(site: TortureCluster) -> None:
-    await site.kill_and_start(site.others(await site.cluster.wait_leader())[0])
+async def kill_follower(target: TortureCluster) -> None:
+    await target.kill_and_start(target.others(await target.cluster.wait_leader())[0])
 
 
-async def kill_all(site: TortureCluster) -> None:
+async def kill_all(target: TortureCluster) -> None:
     """Kills all members at the same time, as a power cut does. Acknowledged writes are then only on their disks."""
-    await asyncio.gather(*map(site.cluster.faults.kill, site.names))
-    for name in site.others(""):
-        await site.cluster.start_member(name)
+    await asyncio.gather(*map(target.cluster.faults.kill, target.names))
+    for name in target.others(""):
+        await target.cluster.start_member(name)
 
 
-async def pause_leader(site: TortureCluster) -> None:
-    """The others elect a new leader; when the old one continues, it still believes for a moment that it leads."""
-    leader = await site.cluster.wait_leader()
-    async with site.paused(leader):
-        await site.progress.more(site.others(leader))
+async def pause_leader(target: TortureCluster) -> None:
+    """Pauses the leader until its peers elect a new one. Once resumed, it briefly acts as a stale leader."""
+    leader = await target.cluster.wait_leader()
+    async with target.paused(leader):
+        await target.progress.more(target.others(leader))
 
 
-async def pause_follower(site: TortureCluster) -> None:
-    follower = site.others(await site.cluster.wait_leader())[0]
-    async with site.paused(follower):
-        await site.progress.more(site.others(follower))
+async def pause_follower(target: TortureCluster) -> None:
+    follower = target.others(await target.cluster.wait_leader())[0]
+    async with target.paused(follower):
+        await target.progress.more(target.others(follower))
 
 
-async def pause_quorum(site: TortureCluster) -> None:
-    """Without a quorum nothing can be written, and nothing may be acknowledged that is lost afterwards."""
-    async with site.paused(*site.others(await site.cluster.wait_leader())):
+async def pause_quorum(target: TortureCluster) -> None:
+    """Pauses both followers. Without a quorum, no write may be acknowledged and then lost."""
+    async with target.paused(*target.others(await target.cluster.wait_leader())):
         await asyncio.sleep(ELECTION_S)
 
 
-async def flicker(site: TortureCluster) -> None:
+async def flicker(target: TortureCluster) -> None:
     """Pauses and resumes the leader many times, each time for about an election timeout."""
-    leader = await site.cluster.wait_leader()
+    leader = await target.cluster.wait_leader()
     for _ in range(5):
-        async with site.paused(leader):
-            await asyncio.sleep(site.random.uniform(0.1, ELECTION_S))
-        await asyncio.sleep(site.random.uniform(0, 0.1))
+        async with target.paused(leader):
+            await asyncio.sleep(target.random.uniform(0.1, ELECTION_S))
+        await asyncio.sleep(target.random.uniform(0, 0.1))
 
 
-async def resume_alone(site: TortureCluster) -> None:
-    """Resumes the old leader alone: it does not know its successor, and must not serve linearizable reads."""
-    leader = await site.cluster.wait_leader()
-    others = site.others(leader)
-    await site.cluster.faults.pause(leader)
-    await site.progress.more(others)
-    async with site.paused(*others):
-        await site.cluster.faults.resume(leader)
+async def resume_alone(target: TortureCluster) -> None:
+    """Resumes a deposed leader while its peers are paused. It must not serve linearizable reads."""
+    leader = await target.cluster.wait_leader()
+    others = target.others(leader)
+    await target.cluster.faults.pause(leader)
+    await target.progress.more(others)
+    async with target.paused(*others):
+        await target.cluster.faults.resume(leader)
         await asyncio.sleep(ELECTION_S)
 
 
-async def move_leader(site: TortureCluster) -> None:
+async def move_leader(target: TortureCluster) -> None:
     """Transfers the leadership, as `etcdctl move-leader` does."""
-    leader = await site.cluster.wait_leader()
+    leader = await target.cluster.wait_leader()
     try:
-        await site.cluster.move_leader(site.others(leader)[0])
+        await target.cluster.move_leader(target.others(leader)[0])
     except KvClusterError:
-        pass  # another election came first
+        pass  # a concurrent election has changed the leader
 
 
 Fault = Callable[[TortureCluster], Awaitable[None]]
@@ -127,4 +129,4 @@ FAULTS: dict[str, Fault] = {
 }
 
 DISK_FAULTS = FAULTS | {"kill all members": kill_all}
-"""For members with disks."""
+"""The faults for members with disks."""

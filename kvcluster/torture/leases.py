@@ -1,8 +1,10 @@
 """Clients that hold leases, and the check that no lease expires early.
 
-A lease with a TTL of t seconds must live for t seconds after the leader received the last acknowledged renewal. The leader
-received it after the client sent it, so a key that is deleted less than t seconds after the sending was deleted early. A lease
-may expire late: a new leader gives every lease its full TTL again.
+A lease with a TTL of t seconds must live for t seconds after the leader received the last acknowledged renewal. The
+leader received it after the client sent it, so a key that is deleted less than t seconds after the request was sent was
+deleted early. A lease may expire late: a new leader gives every lease its full TTL again.
+
+Upstream: the lease stressers and checkers of etcd's functional tests.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from kvcluster.torture.load import FAILURES, RETRY_S, TIMEOUT_S
 
 
 class Expiries:
-    """When each leased key was first seen deleted, in seconds of time.monotonic()."""
+    """Records when the deletion of each leased key was first observed, in seconds of time.monotonic()."""
 
     def __init__(self) -> None:
         self._deleted_s: dict[bytes, float] = {}
@@ -30,7 +32,7 @@ class Expiries:
             self._waiting[key].set()
 
     def expect(self, key: bytes) -> None:
-        """Call this before writing the key."""
+        """Registers a key whose deletion is expected. Call it before writing the key."""
         self._waiting[key] = asyncio.Event()
 
     async def seen(self, key: bytes) -> float:
@@ -41,7 +43,7 @@ class Expiries:
 
 
 class LeaseHolder:
-    """Grants a lease, renews it at once, attaches a key to it, renews it a few times, lets it expire, and begins again."""
+    """A client that repeatedly grants a lease, attaches a key, renews the lease a few times, and lets it expire."""
 
     def __init__(self, number: int, url: str, random: Random, expiries: Expiries) -> None:
         self._number = number
@@ -53,7 +55,7 @@ class LeaseHolder:
         """Number of leases that expired and were checked."""
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises Violation for a lease that ended early."""
+        """Runs until cancelled. Raises Violation for a lease that expired early."""
         while True:
             try:
                 async with await connect(self._url, timeout_s=TIMEOUT_S) as client:
@@ -76,7 +78,7 @@ class LeaseHolder:
             try:
                 await self._renew(client, key, lease, renewed_s)
             except FAILURES:
-                break  # unknown whether it was renewed: the last acknowledged renewal counts
+                break  # the outcome is unknown, so the last acknowledged renewal counts
             renewed_s = sent_s
         check_lease(key, lease.ttl_s, renewed_s, await self._expiries.seen(key))
         self.expired += 1
@@ -96,4 +98,4 @@ def check_lease(key: bytes, ttl_s: int, renewed_s: float, deleted_s: float) -> N
     """
     early_s = renewed_s + ttl_s - deleted_s
     if early_s > 0:
-        raise Violation(f"the lease of {key!r} with a TTL of {ttl_s} s ended {early_s * 1000:.1f} ms early")
+        raise Violation(f"the lease of {key!r} with a TTL of {ttl_s} s expired {early_s * 1000:.1f} ms early")

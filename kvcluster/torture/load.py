@@ -2,6 +2,8 @@
 
 Each uses one member only, even while it is down: a client that changes members would never see a stale response. Every written
 value is unique, so that a write that was applied twice is detected.
+
+Upstream: etcd's tests/robustness/traffic.
 """
 
 from __future__ import annotations
@@ -18,18 +20,18 @@ REGISTERS = [b"r%d" % number for number in range(5)]
 PAIR = (b"p0", b"p1")
 """Keys that are always written together, in one transaction."""
 TIMEOUT_S = 2.0
-"""Time limit of a call. Afterwards its result is unknown: it may still take effect, once."""
-MAX_PAUSE_S = 0.02
+"""The timeout of a call. Afterwards its result is unknown: it may still take effect, once."""
+MAX_THINK_TIME_S = 0.02
 RETRY_S = 0.05
 MAX_REPLAY = 500
-"""Limit of the revisions that an observer goes back."""
+"""The maximum number of revisions that an observer replays."""
 ALL_KEYS = (b"\0", b"\0")
 
 FAILURES = (KvClusterError, OSError, TimeoutError)
 
 
 class LoadProgress:
-    """Counts acknowledged calls of each member; `more` waits for further ones."""
+    """Counts the acknowledged calls of each member. `more` waits for further ones."""
 
     def __init__(self, members: Iterable[str]) -> None:
         self.acknowledged = dict.fromkeys(members, 0)
@@ -41,7 +43,7 @@ class LoadProgress:
         self._changed.set()
 
     async def more(self, members: Iterable[str], calls: int = 20) -> None:
-        """Returns when clients of each of these members have had `calls` more calls acknowledged."""
+        """Waits until each of these members has acknowledged `calls` more calls."""
         goals = {member: self.acknowledged[member] + calls for member in members}
         while any(self.acknowledged[member] < goal for member, goal in goals.items()):
             self._changed.clear()
@@ -62,7 +64,7 @@ class LoadClient:
         self._progress = progress
         self._calls = 0
         self._seen: dict[bytes, int] = {}
-        """The mod_revision of each register when this caller last read it, which its swaps expect."""
+        """The mod_revision of each register when this client last read it, which its swaps expect."""
 
     async def run(self) -> None:
         """Runs until cancelled. Raises Violation for an impossible response."""
@@ -71,7 +73,7 @@ class LoadClient:
                 async with await connect(self._url, timeout_s=TIMEOUT_S) as client:
                     while True:
                         await self._call(client)
-                        await asyncio.sleep(self._random.uniform(0, MAX_PAUSE_S))
+                        await asyncio.sleep(self._random.uniform(0, MAX_THINK_TIME_S))
             except FAILURES:
                 self._progress.unknown += 1
                 await asyncio.sleep(RETRY_S)
@@ -115,12 +117,12 @@ class LoadClient:
         return [operation]
 
     async def _read(self, client: RemoteClient) -> list[Operation]:
-        return [await self._look(client, self._begin(Kind.READ))]
+        return [await self._get(client, self._begin(Kind.READ))]
 
     async def _read_stale(self, client: RemoteClient) -> list[Operation]:
-        return [await self._look(client, self._begin(Kind.STALE_READ))]
+        return [await self._get(client, self._begin(Kind.STALE_READ))]
 
-    async def _look(self, client: RemoteClient, operation: Operation) -> Operation:
+    async def _get(self, client: RemoteClient, operation: Operation) -> Operation:
         result = await client.get(operation.key, serializable=operation.kind is Kind.STALE_READ)
         operation.revision = result.revision
         if result.kv is not None:
@@ -143,23 +145,23 @@ _CALLS: dict[str, tuple[int, Callable[[LoadClient, RemoteClient], Awaitable[list
 class Observer:
     """Watches all keys on one member and records the events in the history.
 
-    After `patience` revisions it starts again from an earlier revision, to test catching up; 0: never.
+    After `replay_after` revisions it restarts from an earlier revision, to test catching up. With 0, it never does.
     """
 
-    def __init__(self, name: str, url: str, history: ChangeHistory, random: Random, patience: int = 0) -> None:
+    def __init__(self, name: str, url: str, history: ChangeHistory, random: Random, replay_after: int = 0) -> None:
         self._name = name
         self._url = url
         self._history = history
         self._random = random
-        self._patience = patience
-        self.is_replaying = patience > 0
+        self._replay_after = replay_after
+        self.is_replaying = replay_after > 0
         self.last_revision = 1
         self.events = 0
         self.on_delete: Callable[[bytes], None] = lambda key: None
         self._changed = asyncio.Event()
 
     async def reach(self, revision: int) -> None:
-        """Returns when this observer has received that revision."""
+        """Waits until this observer has received that revision."""
         while self.last_revision < revision:
             self._changed.clear()
             await self._changed.wait()
@@ -190,7 +192,7 @@ class Observer:
                 for event in batch.events:
                     if event.is_delete:
                         self.on_delete(event.kv.key)
-                if self._patience and self.last_revision - first >= self._patience:
+                if self._replay_after and self.last_revision - first >= self._replay_after:
                     return
         finally:
             await watcher.close()

@@ -1,4 +1,7 @@
-"""Runs the chaos test: starts three members and the clients, injects one fault per round, and checks the history."""
+"""Runs the chaos test: starts three members and the clients, injects one fault per round, and checks the history.
+
+Upstream: etcd's tests/robustness/main_test.go.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +20,17 @@ from kvcluster.torture.faults import DISK_FAULTS, FAULTS, Fault, TortureCluster
 from kvcluster.torture.leases import Expiries, LeaseHolder
 from kvcluster.torture.load import LoadClient, LoadProgress, Observer
 
-CALLERS_PER_MEMBER = 2
+CLIENTS_PER_MEMBER = 2
 HOLDERS_PER_MEMBER = 5
 REPLAY_REVISIONS = 500
-"""An observer starts again after this many revisions."""
+"""The number of revisions after which a replaying observer restarts its watch."""
 ROUND_S = 60.0
-"""A round that takes longer counts as a violation: the cluster has stopped responding."""
+"""The timeout of a round. Exceeding it is a violation: the cluster has stopped responding."""
 SERVE_ARGS = ("--heartbeat-interval", "30", "--election-timeout", "300", "--snapshot-count", "500")
 
 
 class TortureReport(NamedTuple):
-    """Counts of a run without a violation."""
+    """The statistics of a run without a violation."""
 
     rounds: int
     acknowledged: int
@@ -44,12 +47,18 @@ class TortureReport(NamedTuple):
 
 
 async def torture(
-    rounds: int, seed: int = 0, say: Callable[[str], object] = lambda line: None, *, disks: bool = False
+    rounds: int, seed: int = 0, log: Callable[[str], object] = lambda line: None, *, disks: bool = False
 ) -> TortureReport:
-    """Runs `rounds` faults. The seed determines the order of faults and calls; timing is up to the host.
+    """Runs the chaos test and returns its report.
 
-    say: called with a line per round. disks: the members keep their data on disk, and can all be killed at once. Raises Violation
-    with the last lines of the members' logs.
+    Args:
+        rounds: The number of faults to inject.
+        seed: The seed for the order of faults and calls. Timing depends on the host.
+        log: A callback that gets one line per round.
+        disks: Whether the members keep their data on disk, so that all can be killed at once.
+
+    Raises:
+        Violation: A guarantee was broken. The message has the last lines of the members' logs.
     """
     with TemporaryDirectory(prefix="kvcluster-torture-") as directory:
         async with ProcessCluster(
@@ -60,7 +69,7 @@ async def torture(
             serve_args=SERVE_ARGS,
         ) as cluster:
             try:
-                return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).rounds(rounds, say)
+                return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).rounds(rounds, log)
             except* Violation as group:
                 logs = "".join(f"\n{member.name}: {_last_lines(cluster, member.name)}" for member in cluster.members)
                 raise Violation(f"{_first(group)}{logs}") from group
@@ -88,30 +97,30 @@ class _Run:
         self._urls = {member.name: member.client_url for member in cluster.members}
         self._progress = LoadProgress(self._urls)
         expiries = Expiries()
-        self._callers, self._observers, self._holders = [], [], []
+        self._clients, self._observers, self._holders = [], [], []
         for index, (name, url) in enumerate(self._urls.items()):
-            for number in range(CALLERS_PER_MEMBER):
-                id = CALLERS_PER_MEMBER * index + number
-                self._callers.append(LoadClient(id, name, url, Random(random.random()), self._checker, self._progress))
-            for patience in (0, REPLAY_REVISIONS):
-                observer = Observer(name, url, self._history, Random(random.random()), patience)
+            for number in range(CLIENTS_PER_MEMBER):
+                id = CLIENTS_PER_MEMBER * index + number
+                self._clients.append(LoadClient(id, name, url, Random(random.random()), self._checker, self._progress))
+            for replay_after in (0, REPLAY_REVISIONS):
+                observer = Observer(name, url, self._history, Random(random.random()), replay_after)
                 observer.on_delete = expiries.see_delete
                 self._observers.append(observer)
             for number in range(HOLDERS_PER_MEMBER):
                 id = HOLDERS_PER_MEMBER * index + number
                 self._holders.append(LeaseHolder(id, url, Random(random.random()), expiries))
 
-    async def rounds(self, count: int, say: Callable[[str], object]) -> TortureReport:
-        site = TortureCluster(self._cluster, self._progress, self._random)
+    async def rounds(self, count: int, log: Callable[[str], object]) -> TortureReport:
+        target = TortureCluster(self._cluster, self._progress, self._random)
         async with asyncio.TaskGroup() as group:
             observing = _start(group, [observer.run() for observer in self._observers])
             calling = _start(
-                group, [*(caller.run() for caller in self._callers), *(holder.run() for holder in self._holders)]
+                group, [*(client.run() for client in self._clients), *(holder.run() for holder in self._holders)]
             )
             names: list[str] = []
             for number in range(1, count + 1):
                 names = names or self._random.sample(list(self._faults), len(self._faults))
-                await self._round(site, number, names.pop(), say)
+                await self._round(target, number, names.pop(), log)
             _cancel(calling)
             await self._finish()
             _cancel(observing)
@@ -124,17 +133,17 @@ class _Run:
             leases=sum(holder.expired for holder in self._holders),
         )
 
-    async def _round(self, site: TortureCluster, number: int, name: str, say: Callable[[str], object]) -> None:
+    async def _round(self, target: TortureCluster, number: int, name: str, log: Callable[[str], object]) -> None:
         """Injects one fault. Returns when every member serves its clients again."""
         begin_s = time.monotonic()
         try:
             async with asyncio.timeout(ROUND_S):
-                await self._faults[name](site)
+                await self._faults[name](target)
                 await self._progress.more(self._urls)
         except TimeoutError:
             raise Violation(f"round {number} ({name}): not all members respond after {ROUND_S:g} s") from None
         self._checker.check()
-        say(f"round {number}: {name}: all members respond after {time.monotonic() - begin_s:.1f} s")
+        log(f"round {number}: {name}: all members respond after {time.monotonic() - begin_s:.1f} s")
 
     async def _finish(self) -> None:
         """Waits until every observer has the whole history, and checks that all members have the same data."""

@@ -1,11 +1,19 @@
 """Sans-I/O HTTP/2 and gRPC framing for clients and servers. The hpack library does header compression.
 
-method      the interface between services and transports
-server      ServerConnection: receives requests, calls handlers, sends responses
-client      ClientConnection: sends requests, receives responses
-http2       receives frames, for both (RFC 9113)
-outbox      sends frames, with flow control
-stream, frames, blocks, metadata, codes, limits, call_counts    one concept each
+method         the interface between services and transports
+server         ServerConnection: receives requests, calls handlers, sends responses
+client         ClientConnection: sends requests, receives responses
+http2          parses received frames, for clients and servers (RFC 9113)
+outbox         sends frames, with flow control
+stream         the state of one stream
+frames         frame constants and encoding
+blocks         HPACK header blocks
+metadata       gRPC metadata and timeouts
+codes          gRPC status codes
+limits         the limits of a connection
+call_counts    call counters, for metrics
+
+Upstream: grpc-go's internal/transport.
 """
 
 from kvcluster.wire import codes

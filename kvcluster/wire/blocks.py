@@ -1,8 +1,11 @@
 """Encodes and decodes HTTP/2 header blocks with the hpack library, and caches decoded ones where that is safe.
 
-A gRPC client repeats the same block for every call. A block has the same meaning as long as the dynamic table has not changed
-(RFC 7541 §2.3), so results are cached until a block changes the table. Our own blocks never change the peer's dynamic table,
-because every literal is sent as "never indexed"; so a block can be built once and sent on any connection.
+A gRPC client repeats the same block for every call. A block has the same meaning as long as the dynamic table has not
+changed (RFC 7541 §2.3), so results are cached until a block changes the table. The blocks that we send never change the
+peer's dynamic table, because every literal is sent as "never indexed"; so a block can be built once and sent on any
+connection.
+
+Upstream: golang.org/x/net/http2/hpack.
 """
 
 from __future__ import annotations
@@ -21,13 +24,13 @@ class BlockError(ValueError):
 
 
 class BlockDecoder:
-    """Decodes the blocks that one connection receives. `kept` contains what `remember` has stored, by the block; read only."""
+    """Decodes the header blocks that one connection receives. `cache` has the values from `store`, by block."""
 
-    __slots__ = ("kept", "_decoder")
+    __slots__ = ("cache", "_decoder")
 
     def __init__(self, max_list_bytes: int) -> None:
         self._decoder = Decoder(max_header_list_size=max_list_bytes)
-        self.kept: dict[bytes, Any] = {}
+        self.cache: dict[bytes, Any] = {}
 
     def decode(self, block: bytes) -> tuple[list[Any], bool]:
         """Returns (headers, whether they may be cached). Raises BlockError."""
@@ -40,15 +43,15 @@ class BlockDecoder:
         # A block may begin with a size change of the table (001xxxxx, RFC 7541 §6.3): it must be decoded every time.
         is_stable = len(table) == size and (table[0] if table else None) is front and not _resizes(block)
         if not is_stable:
-            self.kept.clear()
+            self.cache.clear()
         return headers, is_stable
 
-    def remember(self, block: bytes, meaning: Any) -> None:
+    def store(self, block: bytes, parsed: Any) -> None:
         if len(block) > MAX_CACHED_BLOCK_BYTES:
             return
-        if len(self.kept) >= MAX_CACHED_BLOCKS:
-            self.kept.clear()
-        self.kept[block] = meaning
+        if len(self.cache) >= MAX_CACHED_BLOCKS:
+            self.cache.clear()
+        self.cache[block] = parsed
 
 
 def _resizes(block: bytes) -> bool:

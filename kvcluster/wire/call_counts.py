@@ -1,4 +1,7 @@
-"""Counts the calls of a server, by method and by the version of the client's API, for metrics."""
+"""Counts the calls of a server, by method and by the version of the client's API, for metrics.
+
+Upstream: go-grpc-prometheus (grpc_server_started_total, grpc_server_handled_total).
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ MAX_VERSIONS: Final = 100
 
 
 class CallCount:
-    """The number of calls of one method that have begun, and the number that have ended, by gRPC code."""
+    """The counters of one method: the calls that have started, and the completed calls by gRPC code."""
 
     __slots__ = ("begun", "ended")
 
@@ -21,7 +24,7 @@ class CallCount:
 
 
 class CallCounts(dict[tuple[bytes, str], CallCount]):
-    """(path of the method, version of the client's API) → number of calls."""
+    """The call counters by (path of the method, version of the client's API)."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,13 +1,15 @@
-"""The client's side of a gRPC connection, without I/O: sends calls and reports their results by callbacks.
+"""The sans-I/O client side of a gRPC connection: sends calls and reports their results by callbacks.
 
     connection.call_unary(path, payload, done)            done(Outcome), exactly once
     stream = connection.open_stream(path, on_message, on_end); stream.send(payload); stream.half_close(); stream.cancel()
 
-    waiting ──a stream is free──▶ begun ──response, reset, lost──▶ ended (one Outcome)      cancel(): ended, without an Outcome
+    queued ──a stream is free──▶ started ──response, reset, lost──▶ done (one Outcome)      cancel(): done, without an Outcome
 
-Calls beyond the server's limit of concurrent streams wait, with the messages that they send. Every call that is not cancelled by
-the caller ends with one Outcome: a gRPC status, and whether the server can have received the call (`was_sent`). A call that was
-not sent can safely be retried elsewhere.
+Calls beyond the server's limit of concurrent streams are queued, with their messages. Every call that is not cancelled
+by the caller completes with one Outcome: a gRPC status, and whether the server can have received the call (`was_sent`).
+A call that was not sent can safely be retried elsewhere.
+
+Upstream: grpc-go's internal/transport/http2_client.go.
 """
 
 from __future__ import annotations
@@ -29,13 +31,11 @@ CLIENT_LIMITS: Final = WireLimits(
     stream_window_bytes=4 * 1024 * 1024,
     max_overhead_frames=10_000,
 )
-MAX_KEPT_BLOCKS: Final = 256
+MAX_CACHED_BLOCKS: Final = 256
 
 
 class Outcome(NamedTuple):
-    """The result of a call: its gRPC status `code`, the `payload` of a successful unary call, and the trailers'
-    `metadata`.
-    """
+    """The result of a call: its gRPC status, the `payload` of a unary response, and the trailers' `metadata`."""
 
     code: int
     text: str
@@ -60,7 +60,7 @@ class _Head(NamedTuple):
 
 
 class ClientStream(Http2Stream):
-    """One call. on_message(payload) is called per message, on_end(Outcome) once, unless the caller cancels."""
+    """One call. It calls `on_message` for each message, and `on_end` once, unless the caller cancels."""
 
     __slots__ = ("_connection", "_block", "_on_message", "_on_end", "_payload")
 
@@ -81,7 +81,7 @@ class ClientStream(Http2Stream):
         return self._on_message is None
 
     def send(self, *chunks: bytes) -> None:
-        """Sends one message. Does nothing if the stream has ended."""
+        """Sends one message. Does nothing if the stream is closed."""
         connection = self._connection
         if connection is None:
             return
@@ -106,7 +106,7 @@ class ClientStream(Http2Stream):
             connection.drop(self)
 
     def hold(self) -> None:
-        """Pauses the server: its window is not enlarged until `release`."""
+        """Applies backpressure: sends no WINDOW_UPDATE for this stream until `release`."""
         if self._connection is not None:
             self._connection.http2.hold(self)
 
@@ -121,7 +121,7 @@ class ClientStream(Http2Stream):
 
 
 class ClientConnection(Http2Handler):
-    """Pass received bytes to `receive`, and write what `take_output` returns."""
+    """A gRPC client connection. Pass received bytes to `receive`, and write what `take_output` returns."""
 
     def __init__(
         self,
@@ -132,7 +132,7 @@ class ClientConnection(Http2Handler):
         on_output: Callable[[], object] = lambda: None,
     ) -> None:
         self.limits = limits
-        self.is_leaving = False
+        self.is_draining = False
         """Whether the server accepts no more calls, or all stream ids are used."""
         self._next_id = 1
         self._scheme = scheme.encode()
@@ -151,11 +151,11 @@ class ClientConnection(Http2Handler):
         return len(self.http2.streams) + len(self._waiting)
 
     def receive(self, data: bytes) -> None:
-        """Takes received bytes. If the server violates the protocol, every call ends with UNAVAILABLE."""
+        """Processes received bytes. If the server violates the protocol, every call fails with UNAVAILABLE."""
         self.http2.receive(data)
         if self.http2.fault is not None:
             self.lost(f"protocol error: {self.http2.fault.text}")
-        elif self._waiting:  # streams may have ended, or the server may have raised its limit
+        elif self._waiting:  # streams may have closed, or the server may have raised its limit
             self._start_waiting()
 
     def call_unary(
@@ -169,10 +169,10 @@ class ClientConnection(Http2Handler):
     ) -> ClientStream | None:
         """Starts a unary call. Returns its stream, to cancel it, or None if it failed at once (`done` was called).
 
-        timeout_s is sent to the server; the caller should also cancel the call after that time. Raises ValueError for invalid
+        `timeout_s` is sent to the server; the caller should also cancel the call after that time. Raises ValueError for invalid
         metadata.
         """
-        if self.is_leaving or self.is_closed:
+        if self.is_draining or self.is_closed:
             done(Outcome(codes.UNAVAILABLE, "the connection takes no more calls", was_sent=False))
             return None
         stream = ClientStream(self, self._block(path, metadata, timeout_s), None, done)
@@ -194,9 +194,11 @@ class ClientConnection(Http2Handler):
         *,
         timeout_s: float | None = None,
     ) -> ClientStream:
-        """Opens a stream; messages may be sent at once. Raises ConnectionError if the connection accepts no more calls,
-        ValueError for invalid metadata."""
-        if self.is_leaving or self.is_closed:
+        """Opens a stream, on which messages may be sent at once.
+
+        Raises ConnectionError if the connection accepts no more calls, and ValueError for invalid metadata.
+        """
+        if self.is_draining or self.is_closed:
             raise ConnectionError("the connection accepts no more calls")
         stream = ClientStream(self, self._block(path, metadata, timeout_s), on_message, on_end)
         self._waiting[stream] = None
@@ -211,12 +213,12 @@ class ClientConnection(Http2Handler):
         stream.receive_window = http2.initial_receive_window
         self._next_id += 2
         if self._next_id > frames.MAX_STREAM_ID:
-            self.is_leaving = True
+            self.is_draining = True
         http2.open(stream)
         http2.outbox.head(stream, stream._block)
 
     def _block(self, path: str, metadata: Metadata | None, timeout_s: float | None) -> bytes:
-        """The encoded request headers. Blocks do not change the table, so headers that vary can be appended to cached bytes."""
+        """Returns the encoded request headers. Blocks do not change the table, so the timeout can follow cached bytes."""
         key = (path, tuple(metadata.items()) if metadata else ())
         block = self._blocks.get(key)
         if block is None:
@@ -232,7 +234,7 @@ class ClientConnection(Http2Handler):
                     *(encode_metadata(metadata) if metadata else ()),
                 ]
             )
-            if len(self._blocks) >= MAX_KEPT_BLOCKS:
+            if len(self._blocks) >= MAX_CACHED_BLOCKS:
                 self._blocks.clear()
             self._blocks[key] = block
         if timeout_s is not None:
@@ -240,9 +242,9 @@ class ClientConnection(Http2Handler):
         return block
 
     def _start_waiting(self) -> None:
-        """Begins waiting calls, as far as the server's limit allows."""
+        """Starts queued calls, as far as the server's limit allows."""
         streams = self.http2.streams
-        while self._waiting and len(streams) < self.http2.max_peer_streams and not (self.is_leaving or self.is_closed):
+        while self._waiting and len(streams) < self.http2.max_peer_streams and not (self.is_draining or self.is_closed):
             stream = next(iter(self._waiting))
             del self._waiting[stream]
             self._begin(stream)
@@ -251,36 +253,36 @@ class ClientConnection(Http2Handler):
             elif stream.end is not None:
                 stream.end = None
                 self.http2.outbox.end(stream)
-        if self.is_leaving:
+        if self.is_draining:
             self._reject_waiting()
 
     def _reject_waiting(self) -> None:
         while self._waiting:
             stream = next(iter(self._waiting))
-            self._forget_waiting(stream)
+            self._remove_waiting(stream)
             stream._finish(Outcome(codes.UNAVAILABLE, "the connection takes no more calls", was_sent=False))
 
-    def _forget_waiting(self, stream: ClientStream) -> None:
+    def _remove_waiting(self, stream: ClientStream) -> None:
         self._waiting.pop(stream, None)
         self.http2.outbox.forget(stream)
 
     def drop(self, stream: ClientStream) -> None:
-        """The caller has cancelled the call."""
+        """Resets or dequeues a call that the caller has cancelled."""
         if stream.id:
             self.http2.reset(stream, frames.CANCEL)
             self._start_waiting()
         else:
-            self._forget_waiting(stream)
+            self._remove_waiting(stream)
 
     def lost(self, text: str = "connection lost") -> None:
-        """The socket is closed: every call ends with UNAVAILABLE."""
+        """Handles a closed socket: every call fails with UNAVAILABLE."""
         self.http2.is_closed = True
         for stream in list(self.http2.streams.values()):
             self.http2.forget(stream)
             stream._finish(Outcome(codes.UNAVAILABLE, text))
         self._reject_waiting()
 
-    # ---- http2.Handler ----
+    # ---- Http2Handler ----
 
     def parse_head(self, headers: list[tuple[bytes, bytes]]) -> _Head:
         fields = dict(headers)
@@ -297,14 +299,15 @@ class ClientConnection(Http2Handler):
         )
 
     def on_open(self, stream_id: int, head: _Head, ended: bool) -> None:
-        """Never called: servers open no streams, because push is disabled."""
+        """Does nothing: servers open no streams, because push is disabled."""
 
     def on_head(self, stream: ClientStream, head: _Head, ended: bool) -> None:
         status = head.http_status
         if not ended:
             if status not in (b"", b"200") and not status.startswith(b"1"):
                 self._end(
-                    stream, Outcome(codes.of_http_status(status), f"the server responded with HTTP {_text(status)}")
+                    stream,
+                    Outcome(codes.of_http_status(status), f"the server responded with HTTP {_format_status(status)}"),
                 )
             return
         code = head.grpc_status
@@ -312,7 +315,7 @@ class ClientConnection(Http2Handler):
         payload = stream._payload
         if code is None:
             code = codes.of_http_status(status)
-            text = f"the response has no grpc-status (HTTP {_text(status) or 'status missing'})"
+            text = f"the response has no grpc-status (HTTP {_format_status(status) or 'status missing'})"
         elif code == codes.OK and (stream.partial is not None or (payload is None and stream.is_unary)):
             code, text = codes.INTERNAL, "the response ended without a message, or within one"
         self._end(stream, Outcome(code, text, payload or b"", True, head.metadata))
@@ -350,16 +353,16 @@ class ClientConnection(Http2Handler):
         stream._finish(Outcome(codes.of_reset(code), text, was_sent=code != frames.REFUSED_STREAM))
 
     def on_drain(self, stream: ClientStream) -> None:
-        """Nothing to do: senders check `queued_bytes` themselves."""
+        """Does nothing: senders check `queued_bytes` themselves."""
 
     def on_goaway(self, last_stream_id: int, code: int, text: str) -> None:
-        """The server has not seen calls above `last_stream_id`; the others can finish."""
-        self.is_leaving = True
+        """Fails the calls above `last_stream_id`, which the server has not processed. Earlier calls can finish."""
+        self.is_draining = True
         for stream in [stream for id, stream in self.http2.streams.items() if id > last_stream_id]:
             self.http2.forget(stream)
             stream._finish(Outcome(codes.UNAVAILABLE, f"the server is going away: {text}", was_sent=False))
         self._reject_waiting()
 
 
-def _text(status: bytes) -> str:
+def _format_status(status: bytes) -> str:
     return status.decode("latin-1")

@@ -1,4 +1,7 @@
-"""gRPC status codes, their encoding in trailers, and their equivalents for HTTP statuses and HTTP/2 errors."""
+"""gRPC status codes, their encoding in trailers, and their equivalents for HTTP statuses and HTTP/2 errors.
+
+Upstream: grpc-go's package codes, and internal/transport/http_util.go.
+"""
 
 from __future__ import annotations
 
@@ -53,26 +56,26 @@ _OF_RESET: Final = {
 }
 
 
-def encode_message(text: str) -> bytes:
+def encode_message(message: str) -> bytes:
     """Encodes the value of `grpc-message`."""
-    return quote(text, safe=_UNQUOTED, errors="replace").encode("ascii")
+    return quote(message, safe=_UNQUOTED, errors="replace").encode("ascii")
 
 
 def decode_message(value: bytes) -> str:
-    """Decodes the value of `grpc-message`; invalid parts are kept unchanged, as the specification demands."""
+    """Decodes the value of `grpc-message`. Invalid escapes are kept unchanged, as the specification requires."""
     return unquote(value.decode("latin-1"), errors="replace")
 
 
 def parse_status(value: bytes) -> int:
-    """Parses the value of `grpc-status`; UNKNOWN if it is invalid."""
+    """Parses the value of `grpc-status`. Returns UNKNOWN if it is invalid."""
     return int(value) if value.isdigit() and len(value) <= 3 else UNKNOWN
 
 
 def of_http_status(status: bytes) -> int:
-    """The gRPC code for an HTTP response without a grpc-status."""
+    """Returns the gRPC code for an HTTP response without a grpc-status."""
     return _OF_HTTP.get(status, UNKNOWN)
 
 
 def of_reset(code: int) -> int:
-    """The gRPC code for a stream that was reset with an HTTP/2 error code."""
+    """Returns the gRPC code for a stream that was reset with an HTTP/2 error code."""
     return _OF_RESET.get(code, INTERNAL)

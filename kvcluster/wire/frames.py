@@ -1,4 +1,7 @@
-"""HTTP/2 frames (RFC 9113 §4, §6): constants and encoding."""
+"""HTTP/2 frames (RFC 9113 §4, §6): constants and encoding.
+
+Upstream: golang.org/x/net/http2/frame.go.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +62,7 @@ _U32: Final = struct.Struct(">I")
 
 
 def frame_head(kind: int, flags: int, stream_id: int, length: int) -> bytes:
-    """The nine bytes before a frame's payload."""
+    """Returns the nine-byte frame header."""
     return _HEAD.pack(length >> 16, length & 0xFFFF, kind, flags, stream_id)
 
 
@@ -68,7 +71,7 @@ def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
 
 
 def message_frame_head(stream_id: int, size: int, flags: int = 0) -> bytes:
-    """The nine-byte frame header and five-byte gRPC prefix of a DATA frame with one whole message of `size` bytes."""
+    """Returns the frame header and gRPC prefix (9 + 5 bytes) of a DATA frame with one whole message of `size` bytes."""
     length = size + 5
     return _MESSAGE_HEAD.pack(length >> 16, length & 0xFFFF, DATA, flags, stream_id, 0, size)
 
@@ -89,5 +92,5 @@ def rst_stream(stream_id: int, code: int) -> bytes:
     return frame(RST_STREAM, 0, stream_id, _U32.pack(code))
 
 
-def goaway(last_stream_id: int, code: int, text: str = "") -> bytes:
-    return frame(GOAWAY, 0, 0, _U32.pack(last_stream_id) + _U32.pack(code) + text.encode())
+def goaway(last_stream_id: int, code: int, debug_data: str = "") -> bytes:
+    return frame(GOAWAY, 0, 0, _U32.pack(last_stream_id) + _U32.pack(code) + debug_data.encode())

@@ -3,14 +3,16 @@
     receive(data) ─▶ frames ─▶ handler.on_open / on_head / on_data / on_reset / on_goaway
     handler       ─▶ outbox (wire/outbox.py) ─▶ take_output()
 
-It knows neither gRPC nor sockets nor time. The owner writes `take_output()` to the socket after each `receive` and whenever
+It is independent of gRPC, sockets and time. The owner writes `take_output()` to the socket after each `receive` and whenever
 `on_output` was called, and closes the socket once `is_closed` is set.
 
 Flow control: our windows limit what the peer may send, and are enlarged when half is used. After `hold`, the window of a stream
 is not enlarged, so the peer has to wait.
 
 Errors of the peer (§5.4): a stream error resets the stream; a connection error sends GOAWAY and closes. `receive` never raises,
-whatever the bytes. Frames for ended streams are ignored, because they may have been in flight when the stream ended (§5.1).
+whatever the bytes. Frames for closed streams are ignored, because they may have been in flight when the stream closed (§5.1).
+
+Upstream: golang.org/x/net/http2, and grpc-go's internal/transport/flowcontrol.go.
 """
 
 from __future__ import annotations
@@ -42,12 +44,12 @@ from kvcluster.wire.stream import Http2Stream
 _LAST_DATA: Final = bytes((DATA, END_STREAM))
 """Type and flags of a DATA frame that ends its stream."""
 
-FORGIVEN: Final = 5
-"""By how much each `forgive` lowers the count of overhead frames."""
+OVERHEAD_DECAY: Final = 5
+"""The amount by which each `decay_overhead` lowers the count of overhead frames."""
 
 
 class ConnectionFault(Exception):
-    """A violation by the peer that ends the connection."""
+    """A connection error (§5.4.1): a protocol violation by the peer that closes the connection."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -56,21 +58,20 @@ class ConnectionFault(Exception):
 
 
 class Http2Handler:
-    """The layer above, which handles the events: server or client."""
+    """The event callbacks of a connection, implemented by the gRPC server and client."""
 
     def parse_head(self, headers: list[tuple[bytes, bytes]]) -> Any:
-        """Converts headers to the value for on_open and on_head. Cached by the block's bytes, so it must depend only on the
-        headers."""
+        """Parses headers for `on_open` and `on_head`. The result is cached, so it must depend only on the headers."""
 
     def on_open(self, stream_id: int, head: Any, ended: bool) -> None:
-        """The peer opened a stream (only on servers)."""
+        """Handles a stream that the peer has opened. It is only called on servers."""
 
     def on_head(self, stream: Any, head: Any, ended: bool) -> None: ...
 
     def on_data(self, stream: Any, data: bytes, ended: bool) -> None: ...
 
     def on_reset(self, stream: Any, code: int) -> None:
-        """The peer or a protocol error ended the stream."""
+        """Handles a stream that was reset by the peer or because of a stream error."""
 
     def on_drain(self, stream: Any) -> None: ...
 
@@ -78,9 +79,9 @@ class Http2Handler:
 
 
 class Http2:
-    """One connection. `streams` contains the open ones: `open` adds, `forget` removes."""
+    """One HTTP/2 connection. `streams` has its open streams, which `open` adds and `forget` removes."""
 
-    __deletable__ = ("take_output", "_handler")  # mypyc asks for this
+    __deletable__ = ("take_output", "_handler")  # required by mypyc
 
     def __init__(
         self, handler: Http2Handler, *, is_client: bool, limits: WireLimits, on_output: Callable[[], object]
@@ -102,21 +103,20 @@ class Http2:
         self._limits = limits
         self._blocks = BlockDecoder(limits.max_header_list_bytes)
         self._preface = b"" if is_client else frames.PREFACE
-        """The part of the client's preface that has not been received yet."""
+        """The bytes of the client's preface that have not been received yet."""
         self._buffer = b""
         self._is_between_blocks = False
-        """Whether any kind of frame may follow: the peer's SETTINGS have come, and no header block is incomplete."""
+        """Whether any frame type may follow: the peer's SETTINGS have arrived, and no header block is incomplete."""
         self._receive_window = limits.connection_window_bytes
         self.initial_receive_window = max(limits.stream_window_bytes, DEFAULT_WINDOW)
         """Receive window of new streams. The peer uses the default until it has acknowledged our SETTINGS (§6.9.2)."""
-        self._head_parts: tuple[int, bytearray, int] | None = None
+        self._partial_headers: tuple[int, bytearray, int] | None = None
         """The incomplete header block: stream id, bytes received so far, flags of the HEADERS frame."""
         self._highest_id = 0
         self.taken = 0
         """Number of frames and messages handled by the current `receive`."""
         self.has_more = False
-        """Whether more was received than one `receive` may handle: call it again after serving other connections, with new bytes
-        or b""."""
+        """Whether input is left over. If so, call `receive` again after serving other connections, even with b""."""
         self._overhead_frames = 0
         self._granted = 0
         """Sum of the peer's WINDOW_UPDATEs for the connection. Minus the window, it is the number of DATA bytes sent."""
@@ -181,11 +181,11 @@ class Http2:
                     self.count_overhead()
             self._buffer = data[at:]
         except ConnectionFault as fault:
-            self._break(fault)
+            self._fail_connection(fault)
 
     def _check_order(self, kind: int, flags: int) -> None:
-        """Checks that the first frame is SETTINGS (§3.4), and that nothing comes between HEADERS and CONTINUATION (§6.10)."""
-        if self._head_parts is not None:
+        """Checks that the first frame is SETTINGS (§3.4), and that no frame interrupts a header block (§6.10)."""
+        if self._partial_headers is not None:
             if kind != frames.CONTINUATION:
                 raise ConnectionFault(PROTOCOL_ERROR, "a header block was interrupted")
         elif kind != frames.SETTINGS or flags & ACK:
@@ -246,24 +246,24 @@ class Http2:
         elif not stream.holds:
             if not payload:
                 self.count_overhead()
-            self._top_up(stream)
+            self._replenish_window(stream)
         self._handler.on_data(stream, payload, ended)
 
-    def _top_up(self, stream: Http2Stream) -> None:
+    def _replenish_window(self, stream: Http2Stream) -> None:
         window = self._limits.stream_window_bytes
         if stream.receive_window < window // 2:
             self.outbox.put(frames.window_update(stream.id, window - stream.receive_window))
             stream.receive_window = window
 
     def _receive_headers(self, stream_id: int, flags: int, payload: bytes) -> Http2Stream | None:
-        """Returns the stream if this opens one."""
+        """Handles a HEADERS frame. Returns the stream if the frame opens one."""
         if flags & (PADDED | HAS_PRIORITY | END_HEADERS) != END_HEADERS:
             payload = _unwrap(flags, payload)
             if not flags & END_HEADERS:
-                self._head_parts = (stream_id, bytearray(payload), flags)
+                self._partial_headers = (stream_id, bytearray(payload), flags)
                 self._is_between_blocks = False
                 return None
-        head = self._blocks.kept.get(payload)
+        head = self._blocks.cache.get(payload)
         if head is None:
             head = self._decode(payload)
         stream: Http2Stream | None = self.streams.get(stream_id)
@@ -282,16 +282,16 @@ class Http2:
         return None
 
     def _receive_continuation(self, stream_id: int, flags: int, payload: bytes) -> None:
-        if self._head_parts is None or self._head_parts[0] != stream_id:
+        if self._partial_headers is None or self._partial_headers[0] != stream_id:
             raise ConnectionFault(PROTOCOL_ERROR, "CONTINUATION without HEADERS")
-        _, block, first_flags = self._head_parts
+        _, block, first_flags = self._partial_headers
         block += payload
         if len(block) > self._limits.max_header_list_bytes:
             raise ConnectionFault(frames.ENHANCE_YOUR_CALM, "header block too large")
         if not payload:
             self.count_overhead()
         if flags & END_HEADERS:
-            self._head_parts = None
+            self._partial_headers = None
             self._is_between_blocks = True
             self._receive_headers(stream_id, END_HEADERS | first_flags & END_STREAM, bytes(block))
 
@@ -302,11 +302,11 @@ class Http2:
             raise ConnectionFault(frames.COMPRESSION_ERROR, str(error)) from error
         head = self._handler.parse_head(headers)
         if is_stable:
-            self._blocks.remember(block, head)
+            self._blocks.store(block, head)
         return head
 
     def _check_not_idle(self, stream_id: int) -> None:
-        """Handles a frame for a stream that is not open: ignored if the stream has ended, an error if it never existed (§5.1)."""
+        """Ignores a frame for a closed stream, and raises ConnectionFault for an idle one (§5.1)."""
         if stream_id > self._highest_id or not stream_id & 1:  # only clients open streams, with odd ids
             raise ConnectionFault(PROTOCOL_ERROR, f"a frame for stream {stream_id}, which was never opened")
 
@@ -326,17 +326,17 @@ class Http2:
         self.outbox.pump()
 
     def _receive_settings_ack(self) -> None:
-        """The peer has acknowledged our SETTINGS: it now respects our windows."""
+        """Handles the acknowledgement of our SETTINGS, after which the peer respects our windows."""
         change = self._limits.stream_window_bytes - self.initial_receive_window
         self.initial_receive_window = self._limits.stream_window_bytes
         if change:
             for stream in self.streams.values():
                 stream.receive_window += change
                 if not stream.holds and not stream.remote_ended:
-                    self._top_up(stream)
+                    self._replenish_window(stream)
 
     def _receive_setting(self, key: int, value: int) -> None:
-        """Applies a setting (§6.5.2). Unknown ones are ignored, and those that only concern features we do not use."""
+        """Applies a setting (§6.5.2). Ignores unknown settings, and settings of unused features."""
         outbox = self.outbox
         if key == frames.INITIAL_WINDOW_SIZE:
             if value > frames.MAX_WINDOW:
@@ -417,7 +417,7 @@ class Http2:
         raise ConnectionFault(PROTOCOL_ERROR, "PUSH_PROMISE is switched off")
 
     def _receive_priority(self, stream_id: int, flags: int, payload: bytes) -> None:
-        """Deprecated (§5.3): only the format is checked."""
+        """Validates the format of a PRIORITY frame, which is deprecated (§5.3) and otherwise ignored."""
         self.count_overhead()
         if not stream_id:
             raise ConnectionFault(PROTOCOL_ERROR, "PRIORITY for stream 0")
@@ -430,14 +430,12 @@ class Http2:
         if self._overhead_frames > self._limits.max_overhead_frames:
             raise ConnectionFault(frames.ENHANCE_YOUR_CALM, "too many frames without data")
 
-    def forgive(self) -> None:
-        """Lowers the count of overhead frames. Call it several times a second, so that normal clients stay below the
-        limit.
-        """
+    def decay_overhead(self) -> None:
+        """Lowers the count of overhead frames. Call it several times a second, to keep normal clients below the limit."""
         if self._overhead_frames:
-            self._overhead_frames -= min(self._overhead_frames, FORGIVEN)
+            self._overhead_frames -= min(self._overhead_frames, OVERHEAD_DECAY)
 
-    def _break(self, fault: ConnectionFault) -> None:
+    def _fail_connection(self, fault: ConnectionFault) -> None:
         self.fault = fault
         self.is_closed = True
         last = 0 if self._is_client else self._highest_id
@@ -457,7 +455,7 @@ class Http2:
         del self.take_output, self._handler
 
     def _end_local(self, stream: Http2Stream) -> None:
-        """Our side has ended. On a server this ends the call: a client that is still sending is told to stop (§8.1)."""
+        """Half-closes the local side. On a server this completes the call, and resets a client that still sends (§8.1)."""
         stream.local_ended = True
         if self._overhead_frames:
             self._overhead_frames -= 1
@@ -467,19 +465,19 @@ class Http2:
             self.reset(stream, frames.NO_ERROR)
 
     def reset(self, stream: Http2Stream, code: int) -> None:
-        """Ends a stream with RST_STREAM, at the handler's request."""
+        """Closes a stream with RST_STREAM, at the handler's request."""
         if self.streams.get(stream.id) is stream:
             self.outbox.put(frames.rst_stream(stream.id, code))
             self.forget(stream)
 
     def break_stream(self, stream: Any, code: int) -> None:
-        """Ends a stream with RST_STREAM because of an error of the peer, and tells the handler."""
+        """Resets a stream because of a stream error (§5.4.2), and notifies the handler."""
         self.count_overhead()
         self.reset(stream, code)
         self._handler.on_reset(stream, code)
 
     def forget(self, stream: Http2Stream) -> None:
-        """Removes an ended stream; its queued data is dropped."""
+        """Removes a closed stream and drops its queued data."""
         if self.streams.pop(stream.id, None) is not None and stream.queue is not None:
             self.outbox.forget(stream)
 
@@ -490,7 +488,7 @@ class Http2:
     def release(self, stream: Http2Stream) -> None:
         stream.holds = False
         if not stream.remote_ended and stream.id in self.streams:
-            self._top_up(stream)
+            self._replenish_window(stream)
 
     def ping(self, payload: bytes) -> None:
         """Sends a PING frame with a payload of eight bytes."""
@@ -501,7 +499,7 @@ class Http2:
         self.outbox.put(frames.goaway(0 if self._is_client else self._highest_id, frames.NO_ERROR, text))
 
     def set_writable(self, is_writable: bool) -> None:
-        """Whether the socket accepts more. While it does not, messages wait in the queues of their streams."""
+        """Sets whether the socket is writable. While it is not, messages wait in the queues of their streams."""
         self.outbox.is_writable = is_writable
         if is_writable:
             self.outbox.pump()

@@ -1,4 +1,7 @@
-"""Limits of a connection, and what happens when each one is reached."""
+"""The limits of a connection, and what happens when each one is reached.
+
+Upstream: grpc-go's server options (MaxRecvMsgSize, MaxConcurrentStreams, InitialWindowSize, MaxHeaderListSize).
+"""
 
 from __future__ import annotations
 
@@ -7,22 +10,27 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class WireLimits:
-    """Sizes are in bytes.
+    """The limits of one gRPC connection.
 
-    max_message_bytes: a larger gRPC message ends its call with RESOURCE_EXHAUSTED (etcd: 1.5 MiB + 512 KiB).
-    connection_window_bytes, stream_window_bytes: the peer may send this much before it has to wait for a WINDOW_UPDATE.
-    max_concurrent_streams: further streams are rejected, and the client may retry them.
-    max_queued_bytes: total size of the responses that wait because of flow control. Above it, new streams are rejected, and these
-        calls end with RESOURCE_EXHAUSTED: unary ones whose response would have to wait, and streams with many unread responses
-        whose client sends a further request.
-    max_header_list_bytes: a larger header block ends the connection.
-    max_overhead_frames: these frames cost work but transfer no data: SETTINGS, PRIORITY, a frame of unknown type, empty
-        DATA or CONTINUATION, a PING without DATA since the previous PING, the cancellation of a pending call, a stream error.
-        Completed calls and time (Http2.forgive) lower the count. Above the limit, the connection ends with ENHANCE_YOUR_CALM, as
-        in other servers since CVE-2023-44487 ("rapid reset").
-    max_taken_at_once: number of frames and streamed messages that one call of `receive` handles. If there are more, it sets
-        Http2.has_more, and the next call handles the rest, even if it gets no new bytes.
-    max_unsent_frames: if the peer sends without reading, and more frames than this wait for it, the connection ends.
+    Attributes:
+        max_message_bytes: The size of the largest gRPC message (etcd: 1.5 MiB + 512 KiB). A larger one fails its call
+            with RESOURCE_EXHAUSTED.
+        connection_window_bytes: The receive window of the connection: what the peer may send before a WINDOW_UPDATE.
+        stream_window_bytes: The receive window of each stream.
+        max_concurrent_streams: The number of open streams. Further streams are rejected, and the client may retry them.
+        max_queued_bytes: The total size of the responses that flow control blocks. Above it, new streams are rejected,
+            and these calls fail with RESOURCE_EXHAUSTED: unary ones whose response would have to wait, and streams with
+            many unread responses whose client sends a further request.
+        max_header_list_bytes: The size of the largest header block. A larger one closes the connection.
+        max_overhead_frames: The number of frames that cost work but transfer no data: SETTINGS, PRIORITY, a frame of
+            unknown type, empty DATA or CONTINUATION, a PING without DATA since the previous PING, the cancellation of a
+            pending call, a stream error. Completed calls and time (Http2.decay_overhead) lower the count. Above the
+            limit, the connection is closed with ENHANCE_YOUR_CALM, as in other servers since CVE-2023-44487 ("rapid
+            reset").
+        max_taken_at_once: The number of frames and streamed messages that one call of `receive` handles. If there are
+            more, it sets Http2.has_more, and the next call handles the rest, even if it gets no new bytes.
+        max_unsent_frames: The number of frames that may wait for a peer that sends without reading. More close the
+            connection.
     """
 
     max_message_bytes: int = 2 * 1024 * 1024

@@ -2,6 +2,8 @@
 
 A key that ends in "-bin" has a binary value, sent in base64 with or without padding. The values of a repeated key are joined by
 commas.
+
+Upstream: grpc-go's package metadata, and internal/transport/http_util.go.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 Metadata = Mapping[str, str | bytes]
-"""Keys in lower case. Values are bytes for keys that end in "-bin", otherwise text."""
+"""gRPC metadata. Keys are in lower case. Values are bytes for keys that end in "-bin", otherwise strings."""
 
 RESERVED: Final = frozenset(
     ("te", "content-type", "content-length", "user-agent", "grpc-timeout", "grpc-encoding", "grpc-accept-encoding",
@@ -23,13 +25,13 @@ RESERVED: Final = frozenset(
 """Headers of the protocol itself, which are not metadata."""
 
 _NAME: Final = re.compile(r"[0-9a-z_.\-]+")
-_TEXT: Final = re.compile(r"[\x20-\x7e]*")
+_PRINTABLE_ASCII: Final = re.compile(r"[\x20-\x7e]*")
 _TIMEOUT: Final = re.compile(rb"([0-9]{1,8})([HMSmun])")
 _UNIT_S: Final = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 
 
 def decode_metadata(headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str | bytes]:
-    """The metadata in a list of headers. Raises ValueError for a binary value that is not base64."""
+    """Returns the metadata in a list of headers. Raises ValueError for a binary value that is not base64."""
     found: dict[str, str | bytes] = {}
     for raw_name, raw_value in headers:
         name = bytes(raw_name).decode("latin-1")
@@ -63,7 +65,7 @@ def encode_metadata(metadata: Metadata) -> list[tuple[bytes, bytes]]:
         if name.endswith("-bin"):
             raw = value.encode() if isinstance(value, str) else value
             headers.append((name.encode(), base64.b64encode(raw).rstrip(b"=")))
-        elif isinstance(value, str) and _TEXT.fullmatch(value):
+        elif isinstance(value, str) and _PRINTABLE_ASCII.fullmatch(value):
             headers.append((name.encode(), value.encode()))
         else:
             raise ValueError(f"the value of metadata {key!r} must be printable ASCII; binary values need a key in -bin")

@@ -9,6 +9,8 @@
 
 Handlers are synchronous and never block. If the client cancels a call or its deadline passes, `is_active` becomes False, and
 replies are ignored.
+
+Upstream: grpc-go's ServiceDesc and ServerStream.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ SERVER_STREAM: Final = 1
 BIDI: Final = 2
 
 HIGH_WATER_BYTES: Final = 256 * 1024
-"""If a stream's buffer is larger than this, its handler should stop sending until `on_drain`."""
+"""The high-water mark of a stream's buffer. Above it, the handler should stop sending until `on_drain`."""
 LOW_WATER_BYTES: Final = 64 * 1024
 
 
@@ -34,13 +36,13 @@ class ServerStreamHandler(Protocol):
     def on_message(self, payload: bytes) -> None: ...
 
     def on_half_close(self) -> None:
-        """The client has finished sending; responses can still follow."""
+        """Handles the client's half-close. Responses can still follow."""
 
     def on_cancel(self) -> None:
-        """The call was cancelled, its deadline passed, or its connection was lost. Called at most once."""
+        """Handles a cancellation, an exceeded deadline or a lost connection. It is called at most once."""
 
     def on_drain(self) -> None:
-        """The buffer has fallen below LOW_WATER_BYTES after being above HIGH_WATER_BYTES."""
+        """Resumes sending: the buffer has fallen below LOW_WATER_BYTES after being above HIGH_WATER_BYTES."""
 
 
 class ServiceCall(Protocol):
@@ -64,8 +66,7 @@ class ServiceCall(Protocol):
         """Bytes that were sent but not yet written to the socket."""
 
     def when_cancelled(self, callback: Callable[[], object]) -> None:
-        """For slow unary calls: `callback` is called if the call is cancelled before the reply. (Streams have
-        ServerStreamHandler.on_cancel.)"""
+        """Registers a callback for a unary call that is cancelled before its reply. Streams use `on_cancel`."""
 
     def reply(self, *chunks: bytes) -> None: ...
 

@@ -14,6 +14,8 @@ The peer may allow more than our memory can hold, so `output` takes at most MAX_
 Messages that a stream sends in the same turn share DATA frames: a watch stream sends one for each of its many watchers, and every
 frame costs both sides time. A frame can grow until it is full or `take` is called. Its place in `output` is that of its first
 message, so the order within the stream is kept.
+
+Upstream: grpc-go's internal/transport/controlbuf.go (loopyWriter).
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ from kvcluster.wire.stream import Http2Stream
 MAX_OUTPUT_BYTES: Final = 4 * 1024 * 1024
 
 MAX_SHARED_BYTES: Final = 4096
-"""A larger message gets its own frame. Larger parts of a message are not copied."""
+"""The size of the largest message that shares a frame. Larger chunks of a message are not copied."""
 
 _MESSAGE_PREFIX: Final = struct.Struct(">BI").pack
 """gRPC's five bytes before a message: compressed flag and length."""
@@ -49,11 +51,11 @@ _DATA: Final = bytes((DATA, 0))
 """Type and flags of a DATA frame that is not the last."""
 
 _EMPTY_TABLE: Final = b"\x20"
-"""HPACK: "the dynamic table has size 0" (RFC 7541 §6.3). Ours is always empty."""
+"""The HPACK instruction that sets the dynamic table's size to 0 (RFC 7541 §6.3). Our table is always empty."""
 
 
 class ResponseFrames:
-    """The header blocks that begin and end a unary response, which are the same for all, and the first bytes of their frames."""
+    """The precomputed header block and trailers of a unary response, and the first bytes of their frames."""
 
     __slots__ = ("head", "trailers", "head_start", "trailers_start")
 
@@ -65,15 +67,21 @@ class ResponseFrames:
 
 
 class Outbox:
-    """The output of one connection. on_output: called when output appears. on_ended(stream): our side has ended.
-    on_drain(stream): the queue has fallen below LOW_WATER_BYTES after being above HIGH_WATER_BYTES."""
+    """The output buffer of one connection.
+
+    Args:
+        on_output: Called when output becomes available.
+        on_ended: Called with a stream whose END_STREAM flag was sent.
+        on_drain: Called with a stream whose queue has fallen below LOW_WATER_BYTES after being above HIGH_WATER_BYTES.
+        max_queued_bytes: The total queue size above which `respond` queues no more responses.
+    """
 
     __slots__ = (
         "output",
         "window",
         "stream_window",
         "max_frame",
-        "room",
+        "capacity",
         "is_writable",
         "queued_bytes",
         "owes_table_size",
@@ -84,7 +92,7 @@ class Outbox:
         "_on_ended",
         "_on_drain",
     )
-    __deletable__ = ("_on_output", "_on_ended", "_on_drain")  # mypyc asks for this
+    __deletable__ = ("_on_output", "_on_ended", "_on_drain")  # required by mypyc
 
     def __init__(
         self,
@@ -99,12 +107,12 @@ class Outbox:
         self.stream_window = DEFAULT_WINDOW
         """Send window of new streams: the peer's INITIAL_WINDOW_SIZE."""
         self.max_frame = DEFAULT_FRAME_SIZE
-        self.room = MAX_OUTPUT_BYTES
+        self.capacity = MAX_OUTPUT_BYTES
         """Number of DATA bytes that `output` still accepts."""
         self.is_writable = True
         self.queued_bytes = 0
         self.owes_table_size = False
-        """The peer has reduced the size of our dynamic table: the next block must confirm it."""
+        """Whether the peer has reduced the size of our dynamic table, which the next header block must confirm."""
         self._max_queued_bytes = max_queued_bytes
         self._waiting: dict[int, Http2Stream] = {}
         self._open: list[Http2Stream] = []
@@ -120,12 +128,12 @@ class Outbox:
     @property
     def can_send(self) -> bool:
         """Whether DATA can be sent at all."""
-        return self.is_writable and self.window > 0 and self.room > 0
+        return self.is_writable and self.window > 0 and self.capacity > 0
 
     @property
     def data_bytes(self) -> int:
         """Number of DATA bytes in `output`."""
-        return MAX_OUTPUT_BYTES - self.room
+        return MAX_OUTPUT_BYTES - self.capacity
 
     def put(self, frame: bytes) -> None:
         """Sends a frame that is not flow-controlled."""
@@ -138,13 +146,13 @@ class Outbox:
         if self._open:
             self._close_frames()
         output, self.output = self.output, []
-        self.room = MAX_OUTPUT_BYTES
+        self.capacity = MAX_OUTPUT_BYTES
         if self._waiting:
             self.pump()
         return output
 
     def head(self, stream: Http2Stream, block: bytes, *, ended: bool = False) -> None:
-        """Sends the header block that begins our side of the stream (or, with `ended`, all of it)."""
+        """Sends a header block. `ended` sets the END_STREAM flag."""
         if self.owes_table_size:
             self.owes_table_size = False
             block = _EMPTY_TABLE + block
@@ -166,7 +174,7 @@ class Outbox:
         self.put(frames.frame(kind, END_HEADERS, stream_id, pieces[-1]))
 
     def message(self, stream: Http2Stream, chunks: Sequence[bytes], *, ended: bool = False) -> None:
-        """Sends or queues one gRPC message, given in pieces. ended: it is our last, and no trailers follow."""
+        """Sends or queues one gRPC message, given in chunks. `ended` sets END_STREAM, so no trailers follow."""
         size = 0
         for chunk in chunks:
             size += len(chunk)
@@ -175,13 +183,13 @@ class Outbox:
             length <= stream.send_window
             and length <= self.window
             and length <= self.max_frame
-            and length <= self.room
+            and length <= self.capacity
             and self.is_writable
             and not stream.queue
         ):
             stream.send_window -= length
             self.window -= length
-            self.room -= length
+            self.capacity -= length
             if ended:
                 output = self.output
                 if not output:
@@ -255,8 +263,10 @@ class Outbox:
         self.queued_bytes += len(data)
 
     def respond(self, stream: Http2Stream, response: ResponseFrames, chunks: Sequence[bytes]) -> bool:
-        """Sends a whole unary response: HEADERS, one message and trailers, at once if the windows allow it. Returns False, and
-        sends nothing, if it would have to wait and too much is waiting already."""
+        """Sends a whole unary response (HEADERS, one message and trailers), at once if the windows allow it.
+
+        Returns False, and sends nothing, if the response would be queued and the queues are over their limit.
+        """
         size = 0
         for chunk in chunks:
             size += len(chunk)
@@ -265,7 +275,7 @@ class Outbox:
             length > stream.send_window
             or length > self.window
             or length > self.max_frame
-            or length > self.room
+            or length > self.capacity
             or not self.is_writable
             or self.owes_table_size
         ):
@@ -276,11 +286,11 @@ class Outbox:
             self.end(stream, response.trailers)
             return True
         self.window -= length
-        self.room -= length
+        self.capacity -= length
         output = self.output
         if not output:
             self._on_output()
-        # The same bytes as those of frame_head and message_frame_head, which would cost a quarter of a response.
+        # This inlines frame_head and message_frame_head, whose calls would take a quarter of a response's time.
         id = stream.id.to_bytes(4, "big")
         output += (
             response.head_start,
@@ -297,7 +307,7 @@ class Outbox:
         return True
 
     def end(self, stream: Http2Stream, trailers: bytes = b"") -> None:
-        """Ends our side after the queued data, with or without trailers."""
+        """Half-closes the stream after the queued data, with or without trailers."""
         if stream.local_ended or stream.end is not None:
             return
         if stream.queue:
@@ -309,7 +319,7 @@ class Outbox:
             self._on_ended(stream)
 
     def forget(self, stream: Http2Stream) -> None:
-        """The stream has ended: drops its queued data."""
+        """Drops the queued data of a closed stream."""
         self._waiting.pop(stream.id, None)
         self.queued_bytes -= stream.queued_bytes
         stream.queue = None
@@ -340,26 +350,26 @@ class Outbox:
             self._on_drain(stream)
 
     def _pump_frame(self, stream: Http2Stream, drained: list[Http2Stream]) -> None:
-        room = min(stream.send_window, self.window, self.max_frame)
+        capacity = min(stream.send_window, self.window, self.max_frame)
         pieces: list[bytes | memoryview] = []
         taken = 0
         queue = stream.queue
         assert queue
         if stream.frame:
-            self._close_frame(stream)  # queued data comes after it
-        while queue and taken < room:
+            self._close_frame(stream)  # queued data follows it
+        while queue and taken < capacity:
             piece = queue[0]
-            if len(piece) <= room - taken:
+            if len(piece) <= capacity - taken:
                 queue.popleft()
             else:  # a view, not a copy, because a large message is split many times
                 view = memoryview(piece)
-                queue[0] = view[room - taken :]
-                piece = view[: room - taken]
+                queue[0] = view[capacity - taken :]
+                piece = view[: capacity - taken]
             pieces.append(piece)
             taken += len(piece)
         stream.send_window -= taken
         self.window -= taken
-        self.room -= taken
+        self.capacity -= taken
         stream.queued_bytes -= taken
         self.queued_bytes -= taken
         ends_here = not queue and stream.end == b""

@@ -1,14 +1,16 @@
 """The sans-I/O server side of a gRPC connection: receives requests, calls their handlers, sends responses.
 
-    HEADERS ─▶ Call ─▶ DATA… END_STREAM ─▶ handler(call, payload) ─▶ call.reply ─▶ HEADERS, DATA, trailers     unary
-    HEADERS ─▶ Call ─▶ handler(call) ─▶ on_message per message … call.send … ─▶ call.finish ─▶ trailers        streaming
+    HEADERS ─▶ call ─▶ DATA… END_STREAM ─▶ handler(call, payload) ─▶ call.reply ─▶ HEADERS, DATA, trailers     unary
+    HEADERS ─▶ call ─▶ handler(call) ─▶ on_message per message … call.send … ─▶ call.finish ─▶ trailers        streaming
 
 If the windows allow it, a unary response is sent as three frames at once. A call that fails before its response has only trailers
 (gRPC over HTTP/2, "Responses"). A ServerCall is also its HTTP/2 stream, so that a request needs only one object.
 
-A call ends when it has its response, when the client resets it, when its deadline passes (`expire`, called by the owner), or
+A call completes when it has its response, when the client resets it, when its deadline passes (`expire`, called by the owner), or
 when the connection is lost. `is_active` is then False, and further responses are ignored. If a handler raises, its call fails
 with INTERNAL and `on_bug` is called; other calls of the connection are not affected.
+
+Upstream: grpc-go's internal/transport/http2_server.go and server.go.
 """
 
 from __future__ import annotations
@@ -31,20 +33,22 @@ _HEAD_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grp
 _HEAD: Final = encode_block(_HEAD_FIELDS)
 _OK: Final = ResponseFrames(_HEAD, encode_block([(b"grpc-status", b"0")]))
 _UNREAD: Final = "the client does not read its responses"
-_TOO_MUCH_WAITS: Final = encode_block(
+_QUEUE_FULL: Final = encode_block(
     [*_HEAD_FIELDS, (b"grpc-status", b"%d" % codes.RESOURCE_EXHAUSTED), (b"grpc-message", _UNREAD.encode())]
 )
-MAX_STATUS_TEXT_BYTES: Final = 8 * 1024
-"""Longer status messages are truncated, because clients reject much larger trailers."""
+MAX_STATUS_MESSAGE_BYTES: Final = 8 * 1024
+"""The size limit of a status message. Longer ones are truncated, because clients reject much larger trailers."""
 
 
 @dataclass(frozen=True)
 class RequestHead:
-    """The decoded headers of a request; cached, because clients repeat them.
+    """The decoded headers of a request. They are cached, because clients send the same ones for each call.
 
-    path: the name of a method, or b"" if no method can handle the request. The method is looked up for each request, because a
-    member serves more methods once it is no longer a learner. http_status: for requests that are not gRPC, else b"". rejection:
-    (gRPC code, text) for invalid ones.
+    Attributes:
+        path: The name of a method, or b"" if no method can handle the request. The method is looked up for each
+            request, because a member serves more methods once it is no longer a learner.
+        rejection: The (gRPC code, message) for an invalid request.
+        http_status: The HTTP status for a request that is not gRPC, otherwise b"".
     """
 
     path: bytes
@@ -80,7 +84,7 @@ class ServerCall(Http2Stream):
         head: RequestHead,
         method: RpcMethod | None,
     ) -> None:
-        # A copy of Http2Stream.__init__, because this runs for every request.
+        # This inlines Http2Stream.__init__, because it runs for every request.
         self.id = id
         self.send_window = send_window
         self.receive_window = receive_window
@@ -130,10 +134,10 @@ class ServerCall(Http2Stream):
             if self._calls is not None:
                 self._calls.ended[codes.OK] += 1
             if self.timeout_s is not None:
-                connection.forget_deadline(self)
+                connection.clear_deadline(self)
             outbox = connection.http2.outbox
             if not outbox.respond(self, _OK, chunks):
-                outbox.head(self, _TOO_MUCH_WAITS, ended=True)
+                outbox.head(self, _QUEUE_FULL, ended=True)
 
     def fail(self, code: int, text: str) -> None:
         self.finish(code, text)
@@ -150,17 +154,17 @@ class ServerCall(Http2Stream):
         outbox.message(self, chunks)
 
     def finish(self, code: int = codes.OK, text: str = "") -> None:
-        """Ends the call, after the messages sent before."""
+        """Completes the call with a status, after the messages that were sent before."""
         connection = self._connection
         if connection is None:
             return
         self.count_end(code)
         self._connection = None
         self._handler = None
-        connection.forget_deadline(self)
+        connection.clear_deadline(self)
         status = [(b"grpc-status", b"%d" % code)]
         if text:
-            status.append((b"grpc-message", _cut(codes.encode_message(text))))
+            status.append((b"grpc-message", _truncate(codes.encode_message(text))))
         outbox = connection.http2.outbox
         if self._has_responded:
             outbox.end(self, encode_block(status))
@@ -168,13 +172,13 @@ class ServerCall(Http2Stream):
             outbox.head(self, encode_block([*_HEAD_FIELDS, *status]), ended=True)
 
     def count_end(self, code: int) -> None:
-        """Counts the end of an active call; does nothing for others."""
+        """Counts the completion of the call, if it is still active."""
         if self._connection is not None and self._calls is not None:
             self._calls.ended[code] = self._calls.ended.get(code, 0) + 1
 
 
 class _WaitingUnary:
-    """Handler of a unary call whose service wants to know when it is cancelled."""
+    """The handler of a unary call whose service has registered a cancellation callback."""
 
     __slots__ = ("_callback",)
 
@@ -192,9 +196,9 @@ class _WaitingUnary:
 
 
 class ServerConnection(Http2Handler):
-    """Pass received bytes to `receive`, and write what `take_output` returns."""
+    """A gRPC server connection. Pass received bytes to `receive`, and write what `take_output` returns."""
 
-    __deletable__ = ("receive", "take_output")  # mypyc asks for this
+    __deletable__ = ("receive", "take_output")  # required by mypyc
 
     def __init__(
         self,
@@ -204,11 +208,11 @@ class ServerConnection(Http2Handler):
         peer: str = "",
         common_name: str = "",
         limits: WireLimits = WireLimits(),  # noqa: B008 - an immutable value
-        # Called when output appears.
+        # Called when output becomes available.
         on_output: Callable[[], object] = lambda: None,
         # Called with each error that a service raises.
         on_bug: Callable[[Exception], object] = lambda error: None,
-        # Where to count the calls; several connections may share it.
+        # The call counters, which several connections may share.
         counts: CallCounts | None = None,
     ) -> None:
         self.peer = peer
@@ -217,7 +221,7 @@ class ServerConnection(Http2Handler):
         self._limits = limits
         self._on_bug = on_bug
         self._counts = CallCounts() if counts is None else counts
-        self._is_leaving = False
+        self._is_draining = False
         self._timed: dict[int, ServerCall] = {}
         self.http2 = Http2(self, is_client=False, limits=limits, on_output=on_output)
         self.receive = self.http2.receive
@@ -225,7 +229,7 @@ class ServerConnection(Http2Handler):
 
     @property
     def is_closed(self) -> bool:
-        """The connection has ended: write the output, then close the socket."""
+        """Whether the connection is closed. If so, write the output, then close the socket."""
         return self.http2.is_closed
 
     @property
@@ -237,17 +241,17 @@ class ServerConnection(Http2Handler):
         return len(self.http2.streams)
 
     def leave(self) -> None:
-        """Accepts no new calls. Open ones can finish."""
-        self._is_leaving = True
+        """Starts a graceful shutdown: sends GOAWAY and accepts no new calls. Open calls can finish."""
+        self._is_draining = True
         self.http2.go_away("server stopping")
 
     def expire(self, now_s: float) -> None:
-        """Ends calls whose deadline (grpc-timeout) has passed. now_s: any monotonic clock.
+        """Fails the calls whose deadline (grpc-timeout) has passed. `now_s` is the time of any monotonic clock.
 
-        A deadline counts from the first `expire` after the call's start, so it may be late by the interval of the calls. Each
-        `expire` also lowers the client's count of overhead frames.
+        A deadline counts from the first `expire` after the call's start, so it may be late by the interval between
+        them. Each `expire` also lowers the client's count of overhead frames.
         """
-        self.http2.forgive()
+        self.http2.decay_overhead()
         if not self._timed:
             return
         for call in list(self._timed.values()):
@@ -256,11 +260,11 @@ class ServerConnection(Http2Handler):
             elif call.deadline_s is not None and call.deadline_s <= now_s:
                 self._reject(call, codes.DEADLINE_EXCEEDED, "context deadline exceeded")
 
-    def forget_deadline(self, call: ServerCall) -> None:
+    def clear_deadline(self, call: ServerCall) -> None:
         self._timed.pop(call.id, None)
 
     def lost(self) -> None:
-        """The socket is closed: cancels every open call."""
+        """Handles a closed socket: cancels every open call."""
         self.http2.is_closed = True
         for call in list(self.http2.streams.values()):
             self.http2.forget(call)
@@ -271,7 +275,7 @@ class ServerConnection(Http2Handler):
         self.http2.dismantle()
         del self.receive, self.take_output
 
-    # ---- http2.Handler ----
+    # ---- Http2Handler ----
 
     def parse_head(self, headers: list[tuple[bytes, bytes]]) -> RequestHead:
         fields = dict(headers)
@@ -293,7 +297,9 @@ class ServerConnection(Http2Handler):
         except ValueError as error:
             return RequestHead(b"", metadata, rejection=(codes.INTERNAL, f"malformed grpc-timeout: {error}"))
         if path not in self._methods:
-            return RequestHead(b"", metadata, rejection=(codes.UNIMPLEMENTED, _unknown(path, self._methods)))
+            return RequestHead(
+                b"", metadata, rejection=(codes.UNIMPLEMENTED, _unknown_method_message(path, self._methods))
+            )
         calls = self._counts.find(path, str(metadata.get("client-api-version", "unknown")))
         return RequestHead(path, metadata, timeout_s, calls=calls)
 
@@ -304,7 +310,7 @@ class ServerConnection(Http2Handler):
         call.remote_ended = ended
         http2.streams[stream_id] = call
         if (
-            self._is_leaving
+            self._is_draining
             or len(http2.streams) > self._limits.max_concurrent_streams
             or http2.outbox.queued_bytes > self._limits.max_queued_bytes
         ):
@@ -344,7 +350,7 @@ class ServerConnection(Http2Handler):
             call._handler = handler
 
     def on_head(self, stream: ServerCall, head: RequestHead, ended: bool) -> None:
-        """The client's trailers. They only mean that it has finished sending."""
+        """Handles the client's trailers, which only half-close the stream."""
         if ended:
             self.on_data(stream, b"", True)
         else:
@@ -428,7 +434,7 @@ class ServerConnection(Http2Handler):
         self._reject(call, codes.INTERNAL, f"internal error: {type(error).__name__}")
 
     def _reject(self, call: ServerCall, code: int, text: str) -> None:
-        """Ends a call without involving its service."""
+        """Fails a call, and notifies its handler of the cancellation."""
         handler = call._handler
         call.finish(code, text)
         self._notify_cancelled(handler)
@@ -443,7 +449,7 @@ class ServerConnection(Http2Handler):
         handler = call._handler
         call._handler = None
         call._connection = None
-        self.forget_deadline(call)
+        self.clear_deadline(call)
         self._notify_cancelled(handler)
 
     def _notify_cancelled(self, handler: ServerStreamHandler | None) -> None:
@@ -461,20 +467,20 @@ class ServerConnection(Http2Handler):
                 self._report(stream, error)
 
     def on_goaway(self, last_stream_id: int, code: int, text: str) -> None:
-        """The client will open no more streams; it closes the connection itself."""
+        """Does nothing: the client opens no more streams, and closes the connection itself."""
 
 
-def _cut(message: bytes) -> bytes:
+def _truncate(message: bytes) -> bytes:
     """Truncates the status message to MAX_STATUS_TEXT_BYTES, without splitting a %XX."""
-    if len(message) <= MAX_STATUS_TEXT_BYTES:
+    if len(message) <= MAX_STATUS_MESSAGE_BYTES:
         return message
-    cut = message[:MAX_STATUS_TEXT_BYTES]
+    cut = message[:MAX_STATUS_MESSAGE_BYTES]
     percent = cut.rfind(b"%", len(cut) - 2)
     return cut if percent < 0 else cut[:percent]
 
 
-def _unknown(path: bytes, methods: Methods) -> str:
-    """grpc-go's error message for an unknown method."""
+def _unknown_method_message(path: bytes, methods: Methods) -> str:
+    """Returns grpc-go's error message for an unknown method."""
     service, slash, method = path.decode("latin-1").removeprefix("/").rpartition("/")
     if not slash:
         return f"malformed method name: {path.decode('latin-1')!r}"

@@ -4,6 +4,8 @@
                      └──remote_ended──▶ half-closed (remote) ──local_ended──▶ closed       a reset closes at once
 
 A closed stream is removed from the connection. gRPC messages may be split over DATA frames anywhere; `receive_data` joins them.
+
+Upstream: grpc-go's internal/transport/transport.go (Stream).
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ _PREFIX: Final = struct.Struct(">BI").unpack_from
 
 
 class MessageTooLarge(Exception):
-    """A message above the limit; `size` is the announced size."""
+    """A received message exceeds the size limit."""
 
     def __init__(self, size: int, limit: int) -> None:
         super().__init__(f"grpc: received message larger than max ({size} vs. {limit})")
@@ -59,15 +61,18 @@ class Http2Stream:
         self.queued_bytes = 0
         self.is_slow = False
         self.end: bytes | None = None
-        """How to end our side after the queue: encoded trailers, or b"" for none. None: not yet."""
+        """The encoded trailers to send after the queue: b"" to half-close without any, None while the stream is open.
+        """
         self.local_ended = False
         self.remote_ended = False
         self.holds = False
         """Whether the peer has to wait when its window is used up (Http2.hold)."""
         self.partial: bytearray | None = None
-        """The received part of an incomplete message."""
+        """The bytes of an incomplete message that have been received."""
         self.frame: list[bytes] | None = None
-        """The pieces of a DATA frame that can still grow. frame_bytes: its size. frame_at: its place in the output."""
+        """The chunks of a DATA frame that can still grow. `frame_bytes` is its size, `frame_at` its index in the
+        output.
+        """
         self.frame_bytes = 0
         self.frame_at = 0
 

@@ -307,7 +307,7 @@ async def test_stopping_server_fails_pending_calls():
     while await caller.read():
         pass
     assert (outcomes[0].code, outcomes[0].text) == (14, "etcdserver: server stopped")
-    assert caller.wire.is_leaving
+    assert caller.wire.is_draining
     await stopping
     caller.writer.close()
 

@@ -21,8 +21,8 @@ MAX_SEEDS = 200
 def read_without_asking_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """A leader that was replaced still serves reads, with old data (etcd#20418)."""
 
-    def respond_at_once(raft, asker, context, *_):
-        reads._respond(raft, asker, raft.log.committed, context)
+    def respond_at_once(raft, requester, context, *_):
+        reads._respond(raft, requester, raft.log.committed, context)
 
     patch.setattr(reads, "begin_read", respond_at_once)
     patch.setattr(rawnode, "begin_read", respond_at_once)
@@ -132,7 +132,7 @@ BUGS = {
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
     lose_deletes_in_compactions: (40, "revision .* expected"),
     forget_leases_in_snapshots: (0, "applied index|but was"),
-    respond_for_others_without_what_they_have_seen: (27, "alive is reported as ended"),
+    respond_for_others_without_what_they_have_seen: (27, "alive is reported as expired"),
 }
 
 

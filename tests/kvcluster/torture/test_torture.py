@@ -25,7 +25,7 @@ async def test_faults_cause_no_violation(rounds: int, seed: int, disks: bool):
 
 def test_a_lease_that_ends_early_is_a_violation():
     check_lease(b"k", ttl_s=2, renewed_s=10.0, deleted_s=12.0)
-    with pytest.raises(Violation, match="2 s ended 1.0 ms early"):
+    with pytest.raises(Violation, match="2 s expired 1.0 ms early"):
         check_lease(b"k", ttl_s=2, renewed_s=10.0, deleted_s=11.999)
 
 

@@ -334,7 +334,7 @@ def test_after_goaway_open_calls_finish_and_new_ones_count_as_not_sent(toy: Toy)
     pair.client.call_unary("/toy/Echo", b"", new.on_end)  # crosses the GOAWAY
     pair.run()
     assert (new.outcome.code, new.outcome.was_sent) == (codes.UNAVAILABLE, False)
-    assert pair.client.is_leaving
+    assert pair.client.is_draining
     late = Caller()
     assert pair.client.call_unary("/toy/Echo", b"", late.on_end) is None
     assert (late.outcome.code, late.outcome.was_sent) == (codes.UNAVAILABLE, False)
@@ -378,4 +378,4 @@ def test_connection_with_the_last_stream_id_takes_no_new_calls(toy: Toy):
     pair.client.call_unary("/toy/Echo", b"last", caller.on_end)
     pair.run()
     assert caller.outcome.payload == b"last"
-    assert pair.client.is_leaving
+    assert pair.client.is_draining

@@ -1,10 +1,10 @@
 """The servers that benchmarks/apiserver.py compares: `python -m benchmarks.api_process ours|bare PORT [BYTES…]`
 
-ours: the API server with a store of one member in the same process, like `apiserver up`, but without controllers. bare:
-aiohttp's low-level server with a handler that returns constants. GET /N returns as many bytes as the N-th of BYTES.
+`ours` is the API server with a single-member store in the same process, like `apiserver up`, but without controllers.
+`bare` is aiohttp's low-level server with a handler that returns constants: GET /N returns as many bytes as the N-th of BYTES.
 
 Both use uvloop and only the first CPU.
-BENCH_PROFILE=file writes a profile of our server. BENCH_NO_GC=1 disables the garbage collector.
+BENCH_PROFILE=file writes a profile of the API server. BENCH_NO_GC=1 disables the garbage collector.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import sys
 import uvloop
 
 
-async def run_ours(port: int, stop: asyncio.Event) -> None:
+async def run_api_server(port: int, stop: asyncio.Event) -> None:
     from apiserver.config import ApiServerConfig
     from apiserver.server import ApiServer
     from kvcluster import AsyncCluster
@@ -57,7 +57,7 @@ async def main(kind: str, port: int, sizes: list[int]) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    await (run_ours(port, stop) if kind == "ours" else run_bare(port, stop, sizes))
+    await (run_api_server(port, stop) if kind == "ours" else run_bare(port, stop, sizes))
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
 """Benchmarks the API server: gets, lists, creates, patches and watches.
 
-    python -m benchmarks.apiserver [PAIRS [WORK]]       # about three minutes with 3 pairs; writes results/apiserver.json
+    python -m benchmarks.apiserver [PAIRS [WORKLOAD]]   # about three minutes with 3 pairs; writes results/apiserver.json
 
-WORK: get, list, create, patch, watch or sync (an informer that starts); all of them by default.
+WORKLOAD is get, list, create, patch, watch or sync (an informer's initial sync). The default is all of them.
 
 The first four are compared with a bare aiohttp server, whose handler returns a constant of the same size. Each pair of
-runs starts both servers again (benchmarks/api_process.py). The results are the ratio of the throughputs, and the
+runs restarts both servers (benchmarks/api_process.py). The results are the ratio of the throughputs, and the
 server's CPU time per request. The load generator runs in this process, on another CPU.
 
 The cost of a watch is the additional CPU time that the same patches need with watchers, divided by the number of
@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 
 import uvloop
 
-from benchmarks.http_load import Watching, call_all, open_watches, request
+from benchmarks.http_load import WatchCounter, call_all, open_watches, request
 from benchmarks.list_pods import make_pod
 from benchmarks.pairs import write
 from benchmarks.servers import Server, free_port, running
@@ -39,7 +39,7 @@ WARM_UP = 500
 
 
 class Figures(NamedTuple):
-    """cpu_us: the server's CPU time per request."""
+    """The results of one run. `cpu_us` is the server's CPU time per request."""
 
     per_s: float
     cpu_us: float
@@ -50,7 +50,7 @@ class Figures(NamedTuple):
 
 @contextmanager
 def server(kind: str, *sizes: int, python: str = sys.executable) -> Iterator[Server]:
-    """Runs "ours" or "bare". sizes: those of the constants that the bare server returns. python: has the packages installed."""
+    """Runs the server "ours" or "bare" with the interpreter `python`. `sizes` are the bare server's response sizes."""
     port = free_port()
     script = Path(__file__).with_name("api_process.py")
     command = [python, "-P", str(script), kind, str(port), *map(str, sizes)]
@@ -79,7 +79,7 @@ async def measure(started: Server, requests: list[bytes], expected: bytes = b"20
 
 
 def creates(begin: int, count: int) -> list[bytes]:
-    """New pods, which no scheduler takes."""
+    """Returns requests that create pods, which no scheduler is responsible for."""
     pods = map(make_pod, range(begin, begin + count))
     return [
         request("POST", PODS, json.dumps({**pod, "spec": {**pod["spec"], "schedulerName": "none"}}).encode())
@@ -99,25 +99,25 @@ def gets(count: int, objects: int) -> list[bytes]:
     return [request("GET", f"{PODS}/pod-{number % objects:05d}") for number in range(count)]
 
 
-async def measure_ours(started: Server, works: tuple[str, ...]) -> dict[str, Figures]:
+async def measure_api_server(started: Server, workloads: tuple[str, ...]) -> dict[str, Figures]:
     found = {}
     await call(started, iter(creates(0, 2000)), CALLERS, b"201")
-    if "get" in works:
+    if "get" in workloads:
         await call(started, iter(gets(WARM_UP, 2000)), CALLERS)
         found["get"] = await measure(started, gets(20_000, 2000))
-    if "list" in works:
+    if "list" in workloads:
         await call(started, iter([request("GET", PODS)] * 5), 4)
         found["list"] = await measure(started, [request("GET", PODS)] * 200, callers=4)
-    if "create" in works:
+    if "create" in workloads:
         found["create"] = await measure(started, creates(10_000, 6000), b"201")
-    if "patch" in works:
+    if "patch" in workloads:
         await call(started, iter(patches(0, WARM_UP, 2000)), CALLERS)
         found["patch"] = await measure(started, patches(100_000, 6000, 2000))
     return found
 
 
 async def measure_bare(started: Server, ours: dict[str, Figures]) -> dict[str, Figures]:
-    """The same kinds of requests, with responses of the same size."""
+    """Measures the bare server with the same HTTP methods and response sizes."""
     found = {}
     for number, name in enumerate(ours):
         path = f"/{number}"
@@ -133,12 +133,12 @@ async def measure_bare(started: Server, ours: dict[str, Figures]) -> dict[str, F
 
 
 async def measure_fan_out(started: Server, watchers: int, events: int = 3000) -> dict[str, float]:
-    """cpu_us: the server's CPU time per event and watcher, including that of the kernel."""
+    """Measures watch fan-out. In the result, `cpu_us` is the server's user and kernel time per event and watcher."""
     port = port_of(started)
     await call_all(port, iter(creates(0, 1000)), CALLERS, b"201")
     await call_all(port, iter(patches(0, WARM_UP, 1000)), CALLERS)
     unwatched = await measure(started, patches(1_000_000, events, 1000))
-    watches: list[Watching] = await open_watches(
+    watches: list[WatchCounter] = await open_watches(
         port, f"{PODS}?watch=1&resourceVersion={await read_version(port)}", watchers
     )
     for watch in watches:
@@ -164,9 +164,9 @@ INITIAL_EVENTS = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderTh
 
 
 async def measure_sync(started: Server, times: int = 10) -> dict[str, Any]:
-    """An informer reads 10,000 pods when it starts: by a watch with sendInitialEvents ("stream"), or by a list.
+    """Measures an informer's initial sync of 10,000 pods: by a watch with sendInitialEvents ("stream"), and by a list.
 
-    rss_mb: the server's memory with 1,000 more watchers.
+    In the result, `rss_mb` is the server's memory with 1,000 more watchers.
     """
     port = port_of(started)
     await call_all(port, iter(creates(0, SYNC_PODS)), CALLERS, b"201")
@@ -196,21 +196,21 @@ async def measure_sync(started: Server, times: int = 10) -> dict[str, Any]:
 
 
 async def read_version(port: int) -> int:
-    """The current resourceVersion of the pods."""
+    """Returns the current resourceVersion of the pods."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(request("GET", f"{PODS}?limit=1"))
-    text = await reader.readuntil(b'"resourceVersion":"')
-    text = await reader.readuntil(b'"')
+    data = await reader.readuntil(b'"resourceVersion":"')
+    data = await reader.readuntil(b'"')
     writer.close()
-    return int(text[:-1])
+    return int(data[:-1])
 
 
-WORKS = ("get", "list", "create", "patch")
+WORKLOADS = ("get", "list", "create", "patch")
 
 
-def run_pair(works: tuple[str, ...]) -> tuple[dict[str, Figures], dict[str, Figures]]:
+def run_pair(workloads: tuple[str, ...]) -> tuple[dict[str, Figures], dict[str, Figures]]:
     with server("ours") as started:
-        ours = run_alone(measure_ours(started, works))
+        ours = run_alone(measure_api_server(started, workloads))
     with server("bare", *(figures.body_bytes for figures in ours.values())) as started:
         bare = run_alone(measure_bare(started, ours))
     for name in ours:
@@ -232,7 +232,7 @@ def run_fan_out(watchers: int, events: int = 3000) -> dict[str, float]:
     with server("ours") as started:
         found = run_alone(measure_fan_out(started, watchers, events))
     print(
-        f"  {watchers} watchers: {found['cpu_us']:.2f} us an event and watcher, {found['events_per_s']:,.0f} events/s, "
+        f"  {watchers} watchers: {found['cpu_us']:.2f} us per event and watcher, {found['events_per_s']:,.0f} events/s, "
         f"{found['deliveries_per_s']:,.0f} deliveries/s, {found['rss_mb']:.0f} MB",
         flush=True,
     )
@@ -254,13 +254,18 @@ def run_sync() -> dict[str, Any]:
 def main(pairs: str = "3", only: str = "") -> dict[str, Any]:
     if hasattr(os, "sched_setaffinity"):
         os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
-    works = tuple(work for work in WORKS if not only or work == only)
-    rows = [run_pair(works) for _ in range(int(pairs))] if works else []
-    fans = [run_fan_out(100), run_fan_out(1000)] if only in ("", "watch") else []
-    summary: dict[str, Any] = {"work": "apiserver", "python": platform.python_version(), "works": {}, "fan_out": fans}
+    workloads = tuple(work for work in WORKLOADS if not only or work == only)
+    rows = [run_pair(workloads) for _ in range(int(pairs))] if workloads else []
+    fan_outs = [run_fan_out(100), run_fan_out(1000)] if only in ("", "watch") else []
+    summary: dict[str, Any] = {
+        "work": "apiserver",
+        "python": platform.python_version(),
+        "works": {},
+        "fan_out": fan_outs,
+    }
     if only in ("", "sync"):
         summary["sync"] = run_sync()
-    for name in works:
+    for name in workloads:
         ours = [row[0][name] for row in rows]
         bare = [row[1][name] for row in rows]
         summary["works"][name] = {
@@ -283,7 +288,7 @@ TITLES = {
 
 
 def table_rows(summary: dict[str, Any] | None) -> list[str]:
-    """Rows for benchmarks/README.md. "per core": the requests for which the server needs one second of CPU time."""
+    """Returns the table rows for benchmarks/README.md. "per core" is the number of requests per second of CPU time."""
     if summary is None:
         return []
     rows = [
@@ -300,10 +305,10 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
             f"| {ours['cpu_us']:,.0f} µs | {bare['cpu_us']:,.0f} µs | {core:,.0f}/s |"
         )
     rows += ["", "| API server, other measurements | result |", "|---|---|"]
-    for fan in summary["fan_out"]:
-        cost = fan["cpu_us"]
+    for fan_out in summary["fan_out"]:
+        cost = fan_out["cpu_us"]
         rows.append(
-            f"| an event for each of {fan['watchers']:,} watchers, at {fan['events_per_s']:,.0f} events/s "
+            f"| an event for each of {fan_out['watchers']:,} watchers, at {fan_out['events_per_s']:,.0f} events/s "
             f"| {cost:.2f} µs of CPU |"
         )
     sync = summary.get("sync")

@@ -1,12 +1,13 @@
-"""Compares the servers of two environments: compiled (docs/fast.md) and pure, or those of two commits.
+"""Compares two builds of the servers: compiled (docs/fast.md) and pure Python, or those of two commits.
 
     make fast
-    python -m benchmarks.builds [PAIRS [WORK [PYTHON [OTHER_PYTHON]]]]
+    python -m benchmarks.builds [PAIRS [WORKLOAD [PYTHON [OTHER_PYTHON]]]]
 
-WORK: such as put, "create pods" or pods; "" for all, which is the default. PYTHON: the interpreter of the first environment, by
-default that of `make fast`. OTHER_PYTHON: by default the one that runs this.
+WORKLOAD is a filter, such as put, "create pods" or pods; the default "" selects all. PYTHON is the interpreter of the
+first build, by default that of `make fast`. OTHER_PYTHON defaults to the current interpreter.
 
-Each pair starts every server again. A ratio above 1 means that the first build serves more requests, or needs less CPU time.
+Each pair restarts every server. A ratio above 1 means that the first build serves more requests, or needs less CPU
+time.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.apiserver import WORKS, measure_ours, run_alone, server
+from benchmarks.apiserver import WORKLOADS, measure_api_server, run_alone, server
 from benchmarks.pairs import measure_plan
 from benchmarks.servers import kvcluster_server
-from benchmarks.works import UNARY
+from benchmarks.workloads import UNARY
 
 COMPILED = Path(__file__).parent.parent / "build/fast/bin/python"
 PLANS = {"put": UNARY, "range": replace(UNARY, workload="range"), "txn": replace(UNARY, workload="txn", mode="create")}
@@ -42,17 +43,17 @@ def measure(python: str, work: str) -> dict[str, Cost]:
             plan = replace(plan, endpoints=list(store.endpoints), server_pids=list(store.pids))
             figures = asyncio.run(measure_plan(plan))
             found[name] = Cost(figures.throughput, figures.server_cpu_us)
-    works = tuple(name for name in WORKS if work in f"{name} pods")
-    if works:
+    workloads = tuple(name for name in WORKLOADS if work in f"{name} pods")
+    if workloads:
         with server("ours", python=python) as started:
-            for name, each in run_alone(measure_ours(started, works)).items():
+            for name, each in run_alone(measure_api_server(started, workloads)).items():
                 found[f"{name} pods"] = Cost(each.per_s, each.cpu_us)
     return found
 
 
 def main(pairs: str = "5", work: str = "", python: str = str(COMPILED), other: str = sys.executable) -> None:
     rows = []
-    for number in range(int(pairs)):  # the order changes, because the machine may become slower or faster
+    for number in range(int(pairs)):  # the order alternates, because the host's speed may drift
         first, second = (python, other) if number % 2 == 0 else (other, python)
         costs = {first: measure(first, work), second: measure(second, work)}
         rows.append((costs[python], costs[other]))

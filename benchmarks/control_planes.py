@@ -1,4 +1,4 @@
-"""Starts complete control planes, ours and upstream Kubernetes, for comparative benchmarks.
+"""Starts complete control planes, this project's and upstream's, for comparative benchmarks.
 
     python tools/binaries kube-apiserver kube-controller-manager kube-scheduler     # needs micromamba, conda or pixi
 
@@ -28,7 +28,7 @@ class ControlPlane:
 
     Args:
         kubeconfig: An administrator's kubeconfig.
-        pids: Returns its current processes.
+        pids: A function that returns the IDs of its current processes.
         before_s: CPU seconds to exclude from the measurement.
     """
 
@@ -65,7 +65,7 @@ def processes_of(root: int) -> list[int]:
 
 @contextmanager
 def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[ControlPlane]:
-    """`apiserver up`, with all nodes ready. python: the interpreter of an environment that has the packages."""
+    """Runs `apiserver up` with the interpreter `python`, and yields when all nodes are ready."""
     with tempfile.TemporaryDirectory() as directory:
         kubeconfig = Path(directory) / "kubeconfig"
         command = [python, "-P", "-m", "apiserver", "up", "--json", f"--nodes={nodes}", f"--kubeconfig={kubeconfig}"]
@@ -82,7 +82,7 @@ def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[Contro
 
 @contextmanager
 def kubernetes() -> Iterator[ControlPlane]:
-    """kube-apiserver, kube-controller-manager and kube-scheduler, without nodes."""
+    """Runs kube-apiserver, kube-controller-manager and kube-scheduler, without nodes."""
     port = free_port()
     with etcd_server() as store, memory_dir() as directory:
         _write_files(directory, f"https://127.0.0.1:{port}")
@@ -107,9 +107,9 @@ def kubernetes() -> Iterator[ControlPlane]:
         }
         processes = []
         try:
-            for name, text in flags.items():
+            for name, arguments in flags.items():
                 with (directory / f"{name}.log").open("wb") as log:
-                    command = [_find(name), *text.split()]
+                    command = [_find(name), *arguments.split()]
                     processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
             _wait_for_accounts(directory, processes)
             pids = [*store.pids, *(process.pid for process in processes)]
@@ -127,7 +127,7 @@ def _find(binary: str) -> str:
 
 
 def _write_files(directory: Path, url: str) -> None:
-    """Certificates and keys, and the kubeconfig of an administrator."""
+    """Writes the certificates and keys, and the kubeconfig of an administrator."""
     authority = make_authority()
     write_pair(directory, "ca", authority)
     write_pair(directory, "server", issue_serving(authority, ["127.0.0.1"]))
@@ -145,11 +145,11 @@ def _write_files(directory: Path, url: str) -> None:
 
 
 def _wait_for_accounts(directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
-    """Pods can be created as soon as the controllers have made the service account of their namespace."""
+    """Waits until the controllers have created the default ServiceAccount, which pods need."""
     command = [_find("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", "serviceaccount/default"]
     deadline = time.monotonic() + 3 * START_TIMEOUT_S
     while subprocess.run(command, capture_output=True).returncode:
         if time.monotonic() > deadline or any(process.poll() is not None for process in processes):
-            texts = [path.read_text()[-1000:] for path in directory.glob("*.log")]
-            raise RuntimeError("Kubernetes' control plane did not start:\n" + "\n".join(texts))
+            logs = [path.read_text()[-1000:] for path in directory.glob("*.log")]
+            raise RuntimeError("Kubernetes' control plane did not start:\n" + "\n".join(logs))
         time.sleep(0.2)

@@ -5,7 +5,7 @@ turn_per_s             the same tasks with `asyncio.sleep(0)` instead of an oper
 three_ready_ms         the start of a store with three members
 import_ms              `import kvcluster` in a new process
 
-All but the last are measured on uvloop and on asyncio's own event loop, alternately, so that other work on the machine
+All but the last are measured on uvloop and on asyncio's own event loop, alternately, so that other load on the host
 slows both down alike.
 """
 
@@ -34,7 +34,7 @@ LOOPS: tuple[tuple[str, Callable[[], asyncio.AbstractEventLoop]], ...] = (
 
 
 async def _per_s(operation: Callable[[bytes], Awaitable[object]]) -> float:
-    """Operations per second: the median of ROUNDS rounds."""
+    """Returns the operations per second, as the median of ROUNDS rounds."""
     keys = [b"key/%04d" % number for number in range(KEYS)]
 
     async def task(first: int) -> None:
@@ -68,7 +68,7 @@ async def _measure() -> dict[str, float]:
 
 
 def _import_ms() -> float:
-    """The time that `import kvcluster` takes in a new process."""
+    """Returns the time that `import kvcluster` takes in a new process."""
     code = "import time; t = time.perf_counter(); import kvcluster; print((time.perf_counter() - t) * 1e3)"
     return statistics.median(
         float(subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout)
@@ -95,7 +95,7 @@ def main() -> dict[str, Any]:
 
 
 def table_rows(summary: dict[str, Any] | None) -> list[str]:
-    """Rows for benchmarks/README.md."""
+    """Returns the table rows for benchmarks/README.md."""
     if summary is None:
         return []
     rows = []

@@ -1,12 +1,12 @@
-"""Measures etcd's own Go client on our server and on etcd: `python -m benchmarks.go_client [PAIRS [PYTHON]]`
+"""Measures etcd's own Go client on kvcluster and on etcd: `python -m benchmarks.go_client [PAIRS [PYTHON]]`
 
-Most clients of an etcd are written in Go. The client (go_client.go) has 32 callers on 4 connections, and writes new
-keys with values of 256 bytes, or reads one of 1,000. PYTHON runs our server, such as build/fast/bin/python, which
+Most clients of etcd are written in Go. The client (go_client.go) has 32 concurrent callers on 4 connections, and writes new
+keys with values of 256 bytes, or reads one of 1,000. PYTHON runs kvcluster, such as build/fast/bin/python, which
 `make fast` installs. The client is built with Debian's packages:
 
     apt-get install golang-go golang-etcd-server-dev
 
-PATH and GOPATH (default: /usr/share/gocode) name other places for them. Without a Go compiler nothing is measured.
+PATH and GOPATH (default: /usr/share/gocode) can point to another installation. Without a Go compiler nothing is measured.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from benchmarks.servers import Server, etcd_server, kvcluster_server
 
 SECONDS = 8
 SOURCE = Path(__file__).with_suffix(".go")
-WORKS = {
+WORKLOADS = {
     "put": "put with etcd's Go client, 1 member",
     "range": "range of a key with etcd's Go client, 1 member",
     "txn": "txn create with etcd's Go client, 1 member",
 }
-NAMES = tuple(f"go_{work}" for work in WORKS)
+NAMES = tuple(f"go_{work}" for work in WORKLOADS)
 
 
 def build(directory: Path) -> Path:
@@ -49,7 +49,7 @@ async def _measure(binary: Path, work: str, server: Server) -> Figures:
     )
     output, _ = await process.communicate()
     if process.returncode:
-        raise RuntimeError(f"the Go client ended with exit code {process.returncode}")
+        raise RuntimeError(f"the Go client exited with code {process.returncode}")
     result = json.loads(output)
     cpu_us = (server.cpu_s() - before_s) / result["operations"] * 1e6
     return Figures(result["operations"] / result["seconds"], cpu_us, result["p50_ms"], result["p99_ms"])
@@ -61,7 +61,7 @@ def main(pairs: int = 3, python: str = sys.executable) -> None:
         return
     with tempfile.TemporaryDirectory(prefix="bench-go-") as directory:
         binary = build(Path(directory))
-        for work, title in WORKS.items():
+        for work, title in WORKLOADS.items():
             measure = partial(_measure, binary, work)
             ours = partial(kvcluster_server, python=python)
             run_pairs(f"go_{work}", title, measure, pairs, ours, etcd_server)

@@ -1,11 +1,10 @@
-"""Measures how the CPU time of the server grows with the number of keys and watchers, for our server and etcd 3.5.1.
+"""Measures how server CPU time grows with the number of keys and watchers, for kvcluster and etcd 3.5.1.
 
     python -m benchmarks.growth          # about four minutes; writes results/growth.json and docs/growth.png
     python -m benchmarks.growth draw     # only draws the plot again
 
 The plot shows the CPU time per put, get and range with 1,000 to 1,000,000 keys, and per put with 10 to 50,000
-watchers. The cost should be constant, or grow with the logarithm of the number, which is a straight line in the
-picture.
+watchers. The cost should be constant, or grow with the logarithm of the number, which is a straight line in the plot.
 """
 
 from __future__ import annotations
@@ -20,17 +19,17 @@ from typing import Any
 
 from benchmarks.pairs import RESULTS, write
 from benchmarks.servers import Server, etcd_server, kvcluster_server
-from benchmarks.works import UNARY, WATCH
+from benchmarks.workloads import UNARY, WATCH
 from kvcluster.bench import Plan, run_plan
 
-PICTURE = Path(__file__).parent.parent / "docs" / "growth.png"
+PLOT = Path(__file__).parent.parent / "docs" / "growth.png"
 KEYS = (1_000, 10_000, 100_000, 1_000_000)
 WATCHERS = (10, 1_000, 10_000, 50_000)
 Curves = dict[str, list[tuple[int, float]]]
 
 
 async def _cpu_us(server: Server, plan: Plan) -> float:
-    """The server's CPU time per operation, or per put if the plan has watchers."""
+    """Returns the server's CPU time per operation, or per put if the plan has watchers."""
     result = (await run_plan(replace(plan, endpoints=list(server.endpoints), server_pids=list(server.pids)))).to_json()
     if result["interrupted"]:
         raise RuntimeError(result["interrupted"])
@@ -54,7 +53,7 @@ async def _by_keys(server: Server, curves: Curves) -> None:
 
 
 async def _by_watchers(server: Server, curves: Curves) -> None:
-    """Each watcher has its own key, so the server sends each put to one of them."""
+    """Measures puts with more and more watchers. Each watcher has its own key, so each put goes to one of them."""
     for watchers in WATCHERS:
         streams = min(100, watchers)
         plan = replace(
@@ -96,7 +95,7 @@ def draw(found: dict[str, Curves]) -> None:
         axes.grid(alpha=0.3)
     all_axes[0].set_ylabel("server CPU per operation, µs")
     all_axes[0].legend()
-    figure.savefig(PICTURE, dpi=110)
+    figure.savefig(PLOT, dpi=110)
 
 
 def main(only_draw: str = "") -> dict[str, Any]:

@@ -24,7 +24,7 @@ from benchmarks.http_load import call_all, open_watches, request
 from benchmarks.pairs import RESULTS, write
 from benchmarks.servers import Server
 
-PICTURE = Path(__file__).parent.parent / "docs" / "growth-apiserver.png"
+PLOT = Path(__file__).parent.parent / "docs" / "growth-apiserver.png"
 OBJECTS = (1_000, 10_000, 100_000)
 WATCHERS = (1, 10, 100, 1_000)
 MAPS = "/api/v1/namespaces/default/configmaps"
@@ -43,21 +43,21 @@ def patch(number: int, objects: int) -> bytes:
 
 
 async def by_objects(started: Server, curves: Curves) -> None:
-    made = 0
+    created = 0
     for objects in OBJECTS:
-        await call_all(port_of(started), (create(number) for number in range(made, objects)), CALLERS, b"201")
-        made = objects
-        step = 7919  # the requests jump from object to object, as those of real clients do
-        works = {
+        await call_all(port_of(started), (create(number) for number in range(created, objects)), CALLERS, b"201")
+        created = objects
+        step = 7919  # a prime stride, so that requests jump between objects as those of real clients do
+        workloads = {
             "get": [request("GET", f"{MAPS}/m-{number * step % objects:07d}") for number in range(5_000)],
             "patch": [patch(number * step, objects) for number in range(3_000)],
             f"page of {PAGE}": [request("GET", f"{MAPS}?limit={PAGE}")] * 100,
         }
-        for name, requests in works.items():
+        for name, requests in workloads.items():
             figures = await measure(started, requests)
             curves.setdefault(name, []).append((objects, figures.cpu_us))
-        figures = await measure(started, [create(number) for number in range(made, made + 3_000)], b"201")
-        made += 3_000
+        figures = await measure(started, [create(number) for number in range(created, created + 3_000)], b"201")
+        created += 3_000
         curves.setdefault("create", []).append((objects, figures.cpu_us))
         curves.setdefault("memory, MB", []).append((objects, started.rss_mb()))
         print(
@@ -79,7 +79,7 @@ async def by_watchers(started: Server, curves: Curves) -> None:
         for watch in watches:
             watch.transport.abort()
         curves.setdefault("patch that N watchers hear", []).append((watchers, figures.cpu_us))
-        print(f"  {watchers:,} watchers: {figures.cpu_us:.0f} us a patch", flush=True)
+        print(f"  {watchers:,} watchers: {figures.cpu_us:.0f} us per patch", flush=True)
 
 
 def measure_all() -> Curves:
@@ -105,7 +105,7 @@ def draw(curves: Curves) -> None:
         axes.set_xlabel("watchers" if "watchers" in name else "objects")
         axes.set_ylabel("MB" if "MB" in name else "server CPU, µs")
         axes.grid(alpha=0.3)
-    figure.savefig(PICTURE, dpi=110)
+    figure.savefig(PLOT, dpi=110)
 
 
 def main(only_draw: str = "") -> dict[str, Any]:

@@ -15,7 +15,7 @@ LAST_CHUNK = b"\r\n0\r\n\r\n"
 
 
 def request(method: str, path: str, body: bytes = b"", content_type: str = "application/json") -> bytes:
-    """The bytes of a request."""
+    """Encodes an HTTP request."""
     head = f"{method} {path} HTTP/1.1\r\nHost: bench\r\nUser-Agent: bench/1.0\r\nAccept: application/json\r\n"
     if body:
         head += f"Content-Type: {content_type}\r\nContent-Length: {len(body)}\r\n"
@@ -23,7 +23,7 @@ def request(method: str, path: str, body: bytes = b"", content_type: str = "appl
 
 
 class Caller(asyncio.Protocol):
-    """A connection that sends one request after the other, until `requests` is empty. body_bytes: received without headers."""
+    """A connection that sends `requests` one at a time. `body_bytes` counts the received bytes without headers."""
 
     def __init__(self, requests: Iterator[bytes], latencies: list[float], expected: bytes) -> None:
         self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -31,9 +31,9 @@ class Caller(asyncio.Protocol):
         self._requests = requests
         self._latencies = latencies
         self._expected = b"HTTP/1.1 " + expected
-        self._parts: list[bytes] = []
-        self._missing = -1  # missing bytes of the current body; -1: the headers are not complete
-        self._last: bytes | None = None  # of a body in chunks, which has no length: the last bytes that have arrived
+        self._chunks: list[bytes] = []
+        self._missing = -1  # the missing bytes of the current body; -1 while the headers are incomplete
+        self._last: bytes | None = None  # the last bytes received of a chunked body
         self._sent_s = 0.0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -55,12 +55,12 @@ class Caller(asyncio.Protocol):
             self._take_chunked(data)
             return
         if self._missing < 0:
-            if self._parts:
-                data = b"".join([*self._parts, data])
-                self._parts.clear()
+            if self._chunks:
+                data = b"".join([*self._chunks, data])
+                self._chunks.clear()
             end = data.find(b"\r\n\r\n")
             if end < 0:
-                self._parts.append(data)
+                self._chunks.append(data)
                 return
             head = data[:end]
             if not head.startswith(self._expected):
@@ -119,8 +119,8 @@ EVENT = b'{"type":"'
 """The beginning of each event."""
 
 
-class Watching(asyncio.Protocol):
-    """One watch, which counts its events. `reached` is done when it has received as many as `expect` has said."""
+class WatchCounter(asyncio.Protocol):
+    """One watch, which counts its events. The future `reached` is done at the count that was passed to `expect`."""
 
     def __init__(self, request: bytes) -> None:
         self.events = 0
@@ -140,14 +140,14 @@ class Watching(asyncio.Protocol):
         if not self.opened.done():
             self.opened.set_result(None)
             assert data.startswith(b"HTTP/1.1 200"), data[:300]
-        data = self._tail + data  # the beginning of an event may arrive in two parts
+        data = self._tail + data  # the beginning of an event may be split over two reads
         self._tail = data[-len(EVENT) + 1 :]
         self.events += data.count(EVENT)
         if self.expected and self.events >= self.expected and not self.reached.done():
             self.reached.set_result(None)
 
     def expect(self, events: int, *, include_received: bool = False) -> None:
-        """Counts from now on, or with include_received from the beginning of the watch."""
+        """Sets the expected number of events, counted from now or, with `include_received`, from the watch's start."""
         self.reached = asyncio.get_running_loop().create_future()
         self.events, self.expected = self.events if include_received else 0, events
         if self.events >= events:
@@ -156,16 +156,16 @@ class Watching(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         for future in (self.opened, self.reached):
             if not future.done():
-                future.set_exception(error or ConnectionError("the watch ended"))
+                future.set_exception(error or ConnectionError("the watch was closed"))
                 future.exception()
 
 
-async def open_watches(port: int, path: str, count: int) -> list[Watching]:
-    """Returns the watches when the server has accepted them all."""
+async def open_watches(port: int, path: str, count: int) -> list[WatchCounter]:
+    """Opens watches, and returns them when the server has accepted them all."""
     loop = asyncio.get_running_loop()
     opening = request("GET", path)
     watches = []
     for _ in range(count):
-        watches.append((await loop.create_connection(lambda: Watching(opening), "127.0.0.1", port))[1])
+        watches.append((await loop.create_connection(lambda: WatchCounter(opening), "127.0.0.1", port))[1])
         await watches[-1].opened
     return watches

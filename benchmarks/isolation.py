@@ -16,7 +16,7 @@ from typing import Any
 
 from benchmarks.pairs import write
 from benchmarks.servers import Server, kvcluster_server
-from benchmarks.works import WATCH
+from benchmarks.workloads import WATCH
 from kvcluster import pb
 from kvcluster.bench import run_plan
 from kvcluster.wire import ClientConnection
@@ -39,7 +39,7 @@ class StalledWatcher:
 
 
 async def _measure(server: Server, stalled: int) -> tuple[float, float]:
-    """Returns the p99 in milliseconds and the server's memory in MB. stalled: the number of watchers that never read."""
+    """Returns the p99 in milliseconds and the server's memory in MB, with `stalled` watchers that never read."""
     plan = replace(
         WATCH, endpoints=list(server.endpoints), server_pids=list(server.pids),
         streams=10, watch_per_stream=10, put_total=2000, put_rate=400.0, workers=1,

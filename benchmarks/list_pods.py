@@ -1,4 +1,4 @@
-"""Measures lists of 500 pods by 8 callers, with our API server on our store and on etcd 3.5.1.
+"""Measures lists of 500 pods by 8 clients, with the API server on kvcluster and on etcd 3.5.1.
 
     python -m benchmarks.list_pods [PAIRS]
 
@@ -23,7 +23,7 @@ PODS, LISTS, CALLERS = 500, 200, 8
 
 
 @contextmanager
-def on_ours() -> Iterator[Server]:
+def on_kvcluster() -> Iterator[Server]:
     with kvcluster_server() as store, api_server(store) as server:
         yield server
 
@@ -51,12 +51,12 @@ async def measure(server: Server) -> Figures:
 
         async def caller(count: int) -> None:
             for _ in range(count):
-                begun = time.perf_counter()
+                sent_s = time.perf_counter()
                 async with session.get(pods) as response:
                     body = await response.read()
                 assert response.status == 200
                 assert body.count(b'"uid"') == PODS
-                latencies.append(time.perf_counter() - begun)
+                latencies.append(time.perf_counter() - sent_s)
 
         started, cpu_s = time.perf_counter(), server.cpu_s()
         await asyncio.gather(*(caller(LISTS // CALLERS) for _ in range(CALLERS)))
@@ -67,7 +67,7 @@ async def measure(server: Server) -> Figures:
 
 
 def main(pairs: int = 3) -> dict:
-    return run_pairs("list_pods", "lists of 500 pods through the API server", measure, pairs, on_ours, on_etcd)
+    return run_pairs("list_pods", "lists of 500 pods through the API server", measure, pairs, on_kvcluster, on_etcd)
 
 
 if __name__ == "__main__":

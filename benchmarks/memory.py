@@ -1,9 +1,9 @@
-"""Measures the resident memory of our server and of etcd 3.5.1: `python -m benchmarks.memory`
+"""Measures the resident memory of kvcluster and of etcd 3.5.1: `python -m benchmarks.memory`
 
-    memory_churn    after 200,000 puts on 1,000 keys, compacted after every 50,000: what old versions leave behind
+    memory_churn    after 200,000 puts on 1,000 keys, compacted after every 50,000: the residue of old revisions
     memory_keys     with 1,000,000 keys, each put once with a value of 256 bytes
 
-One run each is enough, because memory hardly varies. It includes the resident part of etcd's memory-mapped file.
+One run each is enough, because memory hardly varies. It includes the resident pages of etcd's memory-mapped file.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 from benchmarks.pairs import write
 from benchmarks.servers import Server, etcd_server, kvcluster_server
-from benchmarks.works import UNARY
+from benchmarks.workloads import UNARY
 from kvcluster import connect
 from kvcluster.bench import Plan, run_plan
 

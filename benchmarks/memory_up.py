@@ -4,7 +4,7 @@
 
     pods      the process with 8,000 running pods of Deployments, in MB
     events    each of 50,000 events, in kB
-    deleted   what is left of 10,000 ConfigMaps of 6 kB after their deletion and two compactions, in MB
+    deleted   the memory retained for 10,000 ConfigMaps of 6 kB after their deletion and two compactions, in MB
 
 One run each is enough, because memory hardly varies. Each runs in a new process.
 """
@@ -26,12 +26,12 @@ from apiserver.config import ApiServerConfig
 from benchmarks.pairs import write
 from benchmarks.scheduler import create_all
 
-PODS_OF_A_NODE = PODS_OF_A_DEPLOYMENT = 100
+PODS_PER_NODE = PODS_PER_DEPLOYMENT = 100
 SETTLE_S = 5.0
-"""Until the last events are written and all watchers have received them."""
+"""The time to wait until the last events are written and all watchers have received them."""
 NAMESPACE = "default"
 COMPACTION_S = 15.0
-"""Long enough for all deletions, so that the whole history has to be freed at once."""
+"""The compaction interval. It outlasts all deletions, so that the whole history has to be freed at once."""
 COUNTS = {"pods": 8_000, "events": 50_000, "deleted": 10_000}
 UNITS = {"pods": "MB", "events": "kB each", "deleted": "MB"}
 
@@ -45,7 +45,7 @@ def build_deployment(number: int) -> dict[str, Any]:
     labels = {"app": f"app-{number}"}
     container = {"name": "pause", "image": "registry.k8s.io/pause:3.10", "resources": {"requests": {"cpu": "10m"}}}
     spec = {
-        "replicas": PODS_OF_A_DEPLOYMENT,
+        "replicas": PODS_PER_DEPLOYMENT,
         "selector": {"matchLabels": labels},
         "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
     }
@@ -65,7 +65,7 @@ def _event(number: int) -> dict[str, Any]:
 
 
 async def wait_running(client: Client, count: int) -> None:
-    """Returns when `count` pods run. Watches them, because lists would need more CPU time than the pods."""
+    """Waits until `count` pods are running. Uses a watch, because lists would need more CPU time than the pods."""
     names: set[str] = set()
     async for event in await client.watch("pods", NAMESPACE, field_selector="status.phase=Running", bookmarks=False):
         names.add(event.object["metadata"]["name"])
@@ -74,10 +74,10 @@ async def wait_running(client: Client, count: int) -> None:
 
 
 async def measure_pods(count: int) -> float:
-    """The memory of this process in MB when `count` pods run."""
-    async with AsyncLocalCluster(nodes=-(-count // PODS_OF_A_NODE), tune_gc=True) as cluster:
+    """Returns the memory of this process in MB when `count` pods are running."""
+    async with AsyncLocalCluster(nodes=-(-count // PODS_PER_NODE), tune_gc=True) as cluster:
         client = cluster.client()
-        for number in range(count // PODS_OF_A_DEPLOYMENT):
+        for number in range(count // PODS_PER_DEPLOYMENT):
             await client.create("apps/v1/deployments", build_deployment(number))
         await wait_running(client, count)
         await asyncio.sleep(SETTLE_S)
@@ -85,7 +85,7 @@ async def measure_pods(count: int) -> float:
 
 
 async def measure_events(count: int) -> float:
-    """The memory in kB that each of `count` events needs."""
+    """Returns the memory in kB that each of `count` events needs."""
     async with AsyncLocalCluster(nodes=0, tune_gc=True) as cluster:
         client = cluster.client()
         await create_all(client, "events", [_event(number) for number in range(1000)])
@@ -97,7 +97,7 @@ async def measure_events(count: int) -> float:
 
 
 async def measure_deleted(count: int) -> float:
-    """How much more memory in MB the process needs than before it had `count` ConfigMaps."""
+    """Returns the memory in MB that the process retains after `count` ConfigMaps were created and deleted."""
     async with AsyncLocalCluster(
         nodes=0, server=ApiServerConfig(compaction_interval_s=COMPACTION_S), tune_gc=True
     ) as cluster:

@@ -52,7 +52,7 @@ for turn in range({TURNS}):
             sent += 1
         print(sent / (time.perf_counter() - started))
 """
-"""Sends data over both connections alternately, so that other work on the machine slows both down alike."""
+"""A script that sends data over both connections alternately, so that other load on the host affects both alike."""
 SERVICE = """
 apiVersion: v1
 kind: Service
@@ -63,7 +63,7 @@ MANY = 50
 TIMEOUT_S = 60.0
 SETTLE_S = 5.0
 IDLE_S = 30.0
-"""Long enough to include some renewals of the nodes' leases, which happen every ten seconds."""
+"""The duration of the idle measurement. It includes some node lease renewals, which happen every ten seconds."""
 DEPLOYMENTS = resource_name("apps/v1/deployments")
 
 
@@ -89,7 +89,7 @@ def _deployment(name: str, replicas: int) -> Object:
 
 
 def _pod(name: str, *command: str, **fields: Object) -> Object:
-    """A pod with one container. fields: additional ones of the container."""
+    """Returns a pod with one container, to which `fields` are added."""
     container = {**_container(*command), **fields}
     spec = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 0, "containers": [container]}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}}, "spec": spec}
@@ -115,7 +115,7 @@ async def _measure_idle() -> float:
 
 
 async def _measure_service(cluster: AsyncLocalCluster) -> float:
-    """Returns the share of the throughput between two pods that a Service costs: the median of alternating measurements."""
+    """Returns the share of pod-to-pod throughput that a Service costs, as the median of alternating measurements."""
     await cluster.objects.apply(SERVICE)
     await cluster.objects.apply(_pod("receiver", RECEIVE, startupProbe={"tcpSocket": {"port": 80}, "periodSeconds": 1}))
     receiver = await cluster.objects.wait("pod/receiver", "Ready")

@@ -1,6 +1,6 @@
-"""Compares two servers in paired, interleaved runs: ours, etcd, ours, etcd, …
+"""Compares two servers in paired, interleaved runs: kvcluster, etcd, kvcluster, etcd, …
 
-The result is the median of the ratios of all pairs. Other work on the machine changes the figures of a run, but it
+The result is the median of the ratios of all pairs. Other load on the host changes the figures of a run, but it
 changes those of the next run in the same way. Each run starts a new server.
 """
 
@@ -23,10 +23,13 @@ RESULTS = README.with_name("results")
 
 
 class Figures(NamedTuple):
-    """What one run has measured. A unit is an operation, or for watches a delivered event.
+    """The results of one run. A unit is an operation, or for watches a delivered event.
 
-    throughput: units per second. server_cpu_us: the server's CPU time per unit. generator_share: the share of a core
-    that each worker of the load generator needs; above 0.9 the generator limits the throughput.
+    Attributes:
+        throughput: The units per second.
+        server_cpu_us: The server's CPU time per unit.
+        generator_share: The share of a core that each worker of the load generator needs. Above 0.9, the generator
+            limits the throughput.
     """
 
     throughput: float
@@ -41,7 +44,7 @@ Opener = Callable[[], AbstractContextManager[Server]]
 
 
 async def measure_plan(plan: Plan, *, by_puts: bool = False) -> Figures:
-    """Runs the load tester. by_puts: the units of a watch workload are the puts, not the delivered events."""
+    """Runs the load generator. With `by_puts`, the units of a watch workload are puts, not delivered events."""
     result = (await run_plan(plan)).to_json()
     if result["interrupted"] or result["errors"]:
         raise RuntimeError(f"{plan.workload}: {result['interrupted'] or result['error_texts']}")
@@ -92,10 +95,10 @@ def write(name: str, summary: dict[str, Any]) -> None:
 
 
 def write_table(name: str, table: str) -> None:
-    """Replaces a part of README.md, which begins with the line `<!-- NAME: begin -->`."""
+    """Replaces the section of README.md that begins with the line `<!-- NAME: begin -->`."""
     begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
-    text = README.read_text()
-    README.write_text(f"{text.split(begin)[0]}{begin}\n{table}\n{end}{text.split(end)[1]}")
+    readme = README.read_text()
+    README.write_text(f"{readme.split(begin)[0]}{begin}\n{table}\n{end}{readme.split(end)[1]}")
 
 
 def summarize(name: str, title: str, rows: list[tuple[Figures, Figures]]) -> dict[str, Any]:

@@ -1,8 +1,8 @@
-"""Measures crash recovery time with 1,000,000 keys on disk, for our server and etcd 3.5.1.
+"""Measures crash recovery time with 1,000,000 keys on disk, for kvcluster and etcd 3.5.1.
 
     python -m benchmarks.restart [PAIRS]
 
-The time ends with the first successful read. Writing the keys takes some minutes before the first pair.
+The measurement stops at the first successful read. Writing the keys takes some minutes before the first pair.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def _restart(command: list[str], port: int) -> tuple[float, float]:
     with _running(command) as process:
         while not is_ready(port):
             if process.poll() is not None:
-                raise RuntimeError(f"{command[0]} ended with exit code {process.returncode}")
+                raise RuntimeError(f"{command[0]} exited with code {process.returncode}")
             time.sleep(POLL_S)
         return (time.perf_counter() - started) * 1e3, cpu_s(process.pid) * 1e3
 

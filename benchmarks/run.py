@@ -15,7 +15,18 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from benchmarks import apiserver, embedded, go_client, isolation, list_pods, memory, restart, startup, testing, works
+from benchmarks import (
+    apiserver,
+    embedded,
+    go_client,
+    isolation,
+    list_pods,
+    memory,
+    restart,
+    startup,
+    testing,
+    workloads,
+)
 from benchmarks.pairs import RESULTS, write_table
 
 
@@ -34,7 +45,7 @@ def _load(name: str) -> dict[str, Any] | None:
 
 
 def build_table() -> str:
-    """The tables of benchmarks/README.md, from results/*.json."""
+    """Builds the tables of benchmarks/README.md from results/*.json."""
     lines = [
         f"{datetime.date.today().isoformat()}, {_cpu_model()}, CPython {platform.python_version()}, "
         f"{platform.system()} {platform.release().split('-')[0]}; etcd 3.5.1.",
@@ -42,7 +53,7 @@ def build_table() -> str:
         "| work | ours /s | etcd /s | ratio: median of pairs | pairs | server CPU per unit, ratio | p99 ms, ours / etcd |",
         "|---|---|---|---|---|---|---|",
     ]
-    for name in [*(work.name for work in works.WORKS), *go_client.NAMES, "list_pods"]:
+    for name in [*(work.name for work in workloads.WORKLOADS), *go_client.NAMES, "list_pods"]:
         if result := _load(name):
             ours, etcd = result["ours"], result["etcd"]
             lines.append(
@@ -73,8 +84,8 @@ def build_table() -> str:
 
 
 def main(pairs: int = 3) -> int:
-    parts: list[tuple[str, Callable[[], object]]] = [
-        *((work.name, lambda work=work: works.run(work, pairs)) for work in works.WORKS),
+    benchmarks: list[tuple[str, Callable[[], object]]] = [
+        *((work.name, lambda work=work: workloads.run(work, pairs)) for work in workloads.WORKLOADS),
         ("go_client", lambda: go_client.main(pairs)),
         ("list_pods", lambda: list_pods.main(min(pairs, 2))),
         ("memory", memory.main),
@@ -86,7 +97,7 @@ def main(pairs: int = 3) -> int:
         ("testing", testing.main),
     ]
     failed = []
-    for name, run in parts:
+    for name, run in benchmarks:
         try:
             run()
         except Exception:

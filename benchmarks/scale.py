@@ -5,10 +5,12 @@
     python -m benchmarks.scale --python OTHER/.venv/bin/python      # another version of this project
     python -m benchmarks.scale --kubernetes             # Kubernetes' own control plane, with our nodes
 
-For each number of nodes it prints the CPU time until all are ready. On the first one, a Deployment of 5,000 pods is created,
-scaled to 0 and back. On the last one, it prints the share of a core that the idle cluster needs, the CPU time of each pod of
-Deployments of 2,000 until it runs, and the memory. CPU time and memory are those of all processes of the cluster. What the
-cluster needs when it is idle is subtracted from the CPU time of pods, because it depends on how long other work delays them.
+For each cluster size it prints the CPU time until all nodes are ready, and the share of a core that the idle cluster
+needs. At the first size, a Deployment of 5,000 pods is created, scaled to 0 and back. At the last size, it creates
+Deployments of 2,000 pods, and prints the CPU time per pod and the memory.
+
+CPU time and memory are summed over all processes of the cluster. Idle CPU usage is subtracted from the CPU time of
+pods, because it depends on how long other load delays them.
 """
 
 from __future__ import annotations
@@ -29,20 +31,20 @@ from benchmarks.memory_up import NAMESPACE, build_deployment
 from benchmarks.servers import stop
 from kvcluster.process.tasks import cancel_tasks
 
-PODS_OF_A_DEPLOYMENT = 2_000
+PODS_PER_DEPLOYMENT = 2_000
 SCALED = 5_000
 STEP = 10_000
 SETTLE_S = 15.0
-"""Until the events of the registration are written, and all nodes have renewed their leases once."""
+"""The time to wait until the nodes' registration events are written, and all nodes have renewed their leases once."""
 IDLE_S = 30.0
 QUIET_S, QUIET_SHARE = 1.0, 0.1
-"""A cluster has finished its work if it needs, for so long, at most this share of a core more than an idle one."""
+"""The test for a quiet cluster: for QUIET_S, it uses at most QUIET_SHARE of a core more than an idle one."""
 DEPLOYMENTS = "apps/v1/deployments"
 
 
 @contextmanager
 def kubernetes_with(nodes: int) -> Iterator[ControlPlane]:
-    """Kubernetes' own control plane, and the nodes from `apiserver nodes`. Its start-up CPU time is excluded."""
+    """Runs the upstream control plane with nodes from `apiserver nodes`. Excludes the control plane's startup CPU time."""
     with kubernetes() as plane:
         command = [sys.executable, "-P", "-m", "apiserver", "nodes", f"--kubeconfig={plane.kubeconfig}"]
         process = subprocess.Popen([*command, f"--count={nodes}", "--first=0"], stdout=subprocess.DEVNULL)
@@ -57,7 +59,7 @@ def is_usable(node: dict[str, Any]) -> bool:
 
 
 class Report(dict[str, float]):
-    """Prints each result at once, and keeps it by the name of its work. version: what is measured, if there are several."""
+    """The results by name, each printed when it is added. `version` labels the output if several are measured."""
 
     def __init__(self, version: str = "") -> None:
         super().__init__()
@@ -69,9 +71,9 @@ class Report(dict[str, float]):
 
 
 class Pods:
-    """Changes Deployments, and reports the CPU time of each pod until the wanted number runs.
+    """Changes Deployments, and reports the CPU time per pod until the desired number is running.
 
-    together: each change waits for those of other clusters that are measured at the same time.
+    The barrier `together` synchronizes each change with other clusters that are measured at the same time.
     """
 
     def __init__(self, client: Client, plane: ControlPlane, report: Report, together: asyncio.Barrier) -> None:
@@ -85,7 +87,7 @@ class Pods:
         self._changed = asyncio.Event()
 
     async def follow(self) -> None:
-        """Counts the pods that run."""
+        """Watches pods and counts the running ones."""
         async for running in follow(self._client, "pods", NAMESPACE, field_selector="status.phase=Running"):
             self._running = len(running)
             self._changed.set()
@@ -103,7 +105,7 @@ class Pods:
             await self._changed.wait()
 
     async def _until_quiet(self) -> None:
-        """Events about pods may be written long after these run. Their cost belongs to these pods, not the next ones."""
+        """Waits until the cluster is quiet, so that late events count for these pods and not for the next ones."""
         while True:
             busy_s = self._plane.cpu_s()
             await asyncio.sleep(QUIET_S)
@@ -140,7 +142,7 @@ class Pods:
         """Creates Deployments, a few at a time, so that the report shows whether later pods cost more."""
         for first in range(0, pods, STEP):
             last = min(first + STEP, pods)
-            sizes = [min(PODS_OF_A_DEPLOYMENT, last - begin) for begin in range(first, last, PODS_OF_A_DEPLOYMENT)]
+            sizes = [min(PODS_PER_DEPLOYMENT, last - begin) for begin in range(first, last, PODS_PER_DEPLOYMENT)]
             await self._measure(f"pods {first + 1:,} to {last:,}", self._create(1 + first, sizes), last)
         await asyncio.sleep(SETTLE_S)
         self._report.add(f"memory with {pods:,} pods", self._plane.memory_mb(), "MB")
@@ -177,9 +179,9 @@ async def measure(plane: ControlPlane, nodes: int, options: Any, report: Report)
 def main() -> None:
     parser = ArgumentParser(description="Measures clusters with thousands of simulated nodes.")
     parser.add_argument("--nodes", type=int, nargs="+", default=[500, 1000, 2000, 5000])
-    parser.add_argument("--pods", type=int, default=50_000, help="0: none")
+    parser.add_argument("--pods", type=int, default=50_000, help="number of pods to create; 0 for none")
     parser.add_argument("--python", default=sys.executable, help="an interpreter with the version to measure")
-    parser.add_argument("--flags", nargs="*", default=[], help="of `apiserver up`, such as --flags=--processes")
+    parser.add_argument("--flags", nargs="*", default=[], help="flags of `apiserver up`, such as --flags=--processes")
     parser.add_argument("--kubernetes", action="store_true", help="measure Kubernetes' own control plane")
     options = parser.parse_args()
     for nodes in options.nodes:

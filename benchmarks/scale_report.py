@@ -2,11 +2,11 @@
 
     python -m benchmarks.scale_report BEFORE         # a commit; takes about half an hour
 
-Both commits are installed in new environments, as users do it. The compiled build takes part if `make fast` has made it, and
+Both commits are installed in new environments, as users would. The compiled build is included if `make fast` has built it, and
 Kubernetes' own API server if `tools/binaries` has installed it.
 
-A shared machine is a third faster in one minute than in the next. So the versions get their pods at the same time, on the same
-core: then the ratio of their CPU times varies by a few percent. In the other measurements they take turns.
+The speed of a shared host varies by a third from minute to minute. So the versions get their pods at the same time, on the same
+core: then the ratio of their CPU times varies by a few percent. In the other measurements they alternate.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from apiserver.client import load_kubeconfig
-from benchmarks.apiserver import measure_ours
+from benchmarks.apiserver import measure_api_server
 from benchmarks.builds import COMPILED, PLANS
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.pairs import measure_plan, write, write_table
@@ -48,7 +48,7 @@ SIZES = (500, 1000, 2000, 5000)
 NODES, MOST_NODES, MOST_PODS = 1000, SIZES[-1], 50_000
 REQUESTS = ("create", "get", "patch")
 ROUNDS = 5
-ORIGINAL = "original"
+UPSTREAM = "original"
 FURTHER_TESTS = 50
 
 TEST = """
@@ -76,7 +76,7 @@ if __name__ == "__main__":
             test_web(kube)
         print(time.process_time() - began_s)
 """
-"""A test for pytest, and a script that runs it once and then as often as its argument says."""
+"""A pytest test that is also a script, which runs the test once and then as many more times as its argument."""
 
 
 def install(commit: str, directory: Path) -> str:
@@ -94,7 +94,7 @@ def install(commit: str, directory: Path) -> str:
 def take_turns(
     versions: Mapping[str, T], measure: Callable[[T], dict[str, float]]
 ) -> dict[str, list[dict[str, float]]]:
-    """The results of each version in ROUNDS rounds, whose order changes."""
+    """Returns the results of each version in ROUNDS rounds, in alternating order."""
     found = defaultdict(list)
     for number in range(ROUNDS):
         for version in reversed([*versions]) if number % 2 else versions:
@@ -107,17 +107,17 @@ def compare(
     measure: Callable[[T], dict[str, float]],
     reports: Reports,
 ) -> None:
-    """Reports how many times as many requests each version serves as the ORIGINAL: the median of the rounds."""
+    """Reports the throughput of each version relative to UPSTREAM, as the median of the rounds."""
 
     def run(opener: Callable[[], AbstractContextManager[T]]) -> dict[str, float]:
         with opener() as server:
             return measure(server)
 
     found = take_turns(openers, run)
-    original = found.pop(ORIGINAL)
+    upstream = found.pop(UPSTREAM)
     for version, rounds in found.items():
-        for work in original[0]:
-            ratios = [ours[work] / theirs[work] for ours, theirs in zip(rounds, original, strict=True)]
+        for work in upstream[0]:
+            ratios = [ours[work] / theirs[work] for ours, theirs in zip(rounds, upstream, strict=True)]
             reports[version].add(work, statistics.median(ratios), "times as many")
 
 
@@ -132,7 +132,7 @@ def measure_nodes(pythons: Pythons, reports: Reports) -> None:
 
 
 async def measure_pods(pythons: Pythons, reports: Reports) -> None:
-    """All versions at the same time, on one core."""
+    """Measures the CPU time per pod of all versions at the same time, on one core."""
     together = asyncio.Barrier(len(pythons))
 
     async def measure(plane: ControlPlane, report: Report, *, scales: bool) -> None:
@@ -156,14 +156,14 @@ async def measure_largest(python: str, report: Report) -> None:
             command = ["kubectl", f"--kubeconfig={plane.kubeconfig}", "get", "nodes"]
             found.add("kubectl get nodes", statistics.median(run(command)[0] for _ in range(ROUNDS)), "s")
             await pods.fill(MOST_PODS)
-        report.update({**found, **report})  # keeps the price of the first pods on fewer nodes
+        report.update({**found, **report})  # keeps the cost of the first pods on fewer nodes
 
 
 def measure_requests(plane: ControlPlane) -> dict[str, float]:
-    """Over HTTPS, with a client certificate, in a control plane without nodes."""
+    """Measures requests per second over HTTPS, with a client certificate, in a control plane without nodes."""
     kubeconfig = load_kubeconfig(plane.kubeconfig)
     server = Server("", (urlsplit(kubeconfig.server).netloc,), tuple(plane.pids()), kubeconfig.ssl_context)
-    return {work: figures.per_s for work, figures in asyncio.run(measure_ours(server, REQUESTS)).items()}
+    return {work: figures.per_s for work, figures in asyncio.run(measure_api_server(server, REQUESTS)).items()}
 
 
 def measure_txn(store: Server) -> dict[str, float]:
@@ -172,7 +172,7 @@ def measure_txn(store: Server) -> dict[str, float]:
 
 
 def run(command: list[str], directory: Path | None = None) -> tuple[float, float, bytes]:
-    """The seconds that a command takes, its CPU time, and what it prints. No bytecode is written: each run is a first one."""
+    """Runs a command. Returns its elapsed time, CPU time and output. No bytecode is written, so each run is cold."""
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
     busy_s, began_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.monotonic()
     output = subprocess.run(command, cwd=directory, env=environment, stdout=subprocess.PIPE, check=True).stdout
@@ -223,11 +223,11 @@ def measure_all(pythons: Pythons, directory: Path) -> Reports:
         for work, unit in (("first test", "times a script"), ("further test", "ms of CPU")):
             reports[version].add(work, statistics.median(each[work] for each in rounds), unit)
     stores = {version: partial(kvcluster_server, python=python) for version, python in pythons.items()}
-    compare({**stores, ORIGINAL: etcd_server}, measure_txn, reports)
+    compare({**stores, UPSTREAM: etcd_server}, measure_txn, reports)
     if shutil.which("kube-apiserver"):
         flags = "--tls", "--authorization-mode=Node,RBAC"
         planes = {version: partial(up, 0, *flags, python=python) for version, python in pythons.items()}
-        compare({**planes, ORIGINAL: kubernetes}, measure_requests, reports)
+        compare({**planes, UPSTREAM: kubernetes}, measure_requests, reports)
     measure_nodes(pythons, reports)
     asyncio.run(measure_pods(pythons, reports))
     asyncio.run(measure_largest(pythons["now"], reports["now"]))

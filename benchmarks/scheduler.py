@@ -1,17 +1,19 @@
 """Measures how many pods the scheduler binds per second, with the workloads of Kubernetes' scheduler_perf.
 
-    python -m benchmarks.scheduler [WORK [NODES [PODS]]]   # all workloads, or one
+    python -m benchmarks.scheduler [WORKLOAD [NODES [PODS]]]  # all workloads, or one
     python -m benchmarks.scheduler basic 5000 --profile    # where the CPU time goes
     python -m benchmarks.scheduler growth                  # CPU time with 100 to 5,000 nodes: docs/growth-scheduler.png
     python -m benchmarks.scheduler requests [PODS]         # how much 20,000 unschedulable pods slow down other requests
 
 Prints a line of JSON for each workload. pods_per_s counts from the first creation of a pod to the last binding, so it
 includes the work of the API server. pods_per_cpu_s is the number of pods per second of CPU time, which is more reliable
-on a busy machine; store, API server and scheduler run in this process. p99_ms is the time from a pod's creation to its
+on a busy host; store, API server and scheduler run in this process. p99_ms is the time from a pod's creation to its
 binding.
 
-As in scheduler_perf, nodes have 4 CPUs, 32 GiB and room for 110 pods, and pods request 100m and 500 MiB. There are
+As in scheduler_perf, nodes have 4 CPUs, 32 GiB and capacity for 110 pods, and pods request 100m and 500 MiB. There are
 three zones. CREATORS tasks create the pods as fast as possible.
+
+Upstream: test/integration/scheduler_perf.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ NAMESPACE = "default"
 TIMEOUT_S = 110.0
 REQUESTS = 1000
 GROWTH = (100, 1000, 5000)
-PICTURE = Path(__file__).parent.parent / "docs" / "growth-scheduler.png"
+PLOT = Path(__file__).parent.parent / "docs" / "growth-scheduler.png"
 
 Object = dict[str, Any]
 DRIVER = "gpu.example.com"
@@ -52,10 +54,10 @@ REQUIRED, PREFERRED = (
 
 def node(number: int) -> Object:
     labels = {HOSTNAME: f"node-{number}", ZONE: f"zone-{number % 3}"}
-    room = {"cpu": "4", "memory": "32Gi", "pods": "110"}
+    capacity = {"cpu": "4", "memory": "32Gi", "pods": "110"}
     return {
         "metadata": {"name": f"node-{number}", "labels": labels},
-        "status": {"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]},
+        "status": {"capacity": capacity, "allocatable": capacity, "conditions": [{"type": "Ready", "status": "True"}]},
     }
 
 
@@ -83,17 +85,17 @@ def _spread(when: str) -> Callable[[str], Object]:
 
 
 def _with_claim(name: str) -> Object:
-    """The pod "pod-7" uses the ResourceClaim "pod-7", which requests a device."""
+    """Returns a pod that uses the ResourceClaim of the same name, which requests a device."""
     return pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": name}])
 
 
-def claim(name: str) -> Object:
+def resource_claim(name: str) -> Object:
     requests = [{"name": "gpu", "exactly": {"deviceClassName": "gpu"}}]
     return {"metadata": {"name": name, "namespace": NAMESPACE}, "spec": {"devices": {"requests": requests}}}
 
 
 def resource_slice(number: int, count: int) -> Object:
-    """The devices of a node: two models, alternately, with an attribute and a capacity."""
+    """Returns the ResourceSlice of a node: devices of two alternating models, with an attribute and a capacity."""
     devices = [
         {
             "name": f"gpu-{device}",
@@ -111,12 +113,15 @@ def _important(name: str) -> Object:
     return pod(name, cpu="1", priorityClassName="important")
 
 
-class Work(NamedTuple):
-    """make: creates a pod with the given name.
+class Workload(NamedTuple):
+    """A scheduler workload.
 
-    backlog: the number of unschedulable pods that wait at the same time. full: pods of lower priority fill the nodes
-    first. churn: nodes, services and unschedulable pods are created and deleted at the same time. devices: of each node; the
-    claims for them exist before the measured pods, which use one each.
+    Attributes:
+        make: A function that builds a pod with the given name.
+        backlog: The number of unschedulable pods that are pending at the same time.
+        full: Whether pods of lower priority fill the nodes first.
+        churn: Whether nodes, Services and unschedulable pods are created and deleted at the same time.
+        devices: The number of devices per node. Each measured pod uses one ResourceClaim, which exists beforehand.
     """
 
     title: str
@@ -129,25 +134,25 @@ class Work(NamedTuple):
     devices: int = 0
 
 
-WORKS = {
-    "basic": Work("basic"),
-    "spread": Work("spread over zones", _spread("DoNotSchedule")),
-    "preferred_spread": Work("preferred spread over zones", _spread("ScheduleAnyway")),
-    "affinity": Work("affinity within a zone", _affinity("podAffinity", "blue", ZONE)),
-    "anti_affinity": Work("anti-affinity between hosts", _affinity("podAntiAffinity", "green", HOSTNAME), pods=900),
-    "preferred_affinity": Work("preferred affinity", _affinity("podAffinity", "red", HOSTNAME, preferred=True)),
-    "preferred_anti_affinity": Work(
+WORKLOADS = {
+    "basic": Workload("basic"),
+    "spread": Workload("spread over zones", _spread("DoNotSchedule")),
+    "preferred_spread": Workload("preferred spread over zones", _spread("ScheduleAnyway")),
+    "affinity": Workload("affinity within a zone", _affinity("podAffinity", "blue", ZONE)),
+    "anti_affinity": Workload("anti-affinity between hosts", _affinity("podAntiAffinity", "green", HOSTNAME), pods=900),
+    "preferred_affinity": Workload("preferred affinity", _affinity("podAffinity", "red", HOSTNAME, preferred=True)),
+    "preferred_anti_affinity": Workload(
         "preferred anti-affinity", _affinity("podAntiAffinity", "yellow", HOSTNAME, preferred=True)
     ),
-    "preemption": Work("preemption of one pod each", _important, nodes=500, pods=500, full=True),
-    "backlog": Work("basic, beside 5,000 pods that fit nowhere", backlog=5000),
-    "churn": Work("basic, while other objects come and go", churn=True),
-    "devices": Work("a claim for a device each", _with_claim, devices=8),
+    "preemption": Workload("preemption of one pod each", _important, nodes=500, pods=500, full=True),
+    "backlog": Workload("basic, beside 5,000 pods that fit nowhere", backlog=5000),
+    "churn": Workload("basic, while other objects come and go", churn=True),
+    "devices": Workload("a claim for a device each", _with_claim, devices=8),
 }
 
 
 class Bindings:
-    """Watches the measured pods, and notes when each was created and when it was bound to a node."""
+    """Watches the measured pods, and records when each was created and when it was bound to a node."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -198,9 +203,9 @@ async def create_nodes(client: Client, count: int) -> None:
 
 
 async def idle() -> None:
-    """Returns when this process has nothing to do, for example because all events about the backlog are written.
+    """Waits until this process is idle, for example until all events about the backlog are written.
 
-    It must be idle for three seconds, because on a busy machine it may get no CPU time for one second.
+    It must be idle for three seconds, because on a busy host it may get no CPU time for one second.
     """
     quiet_s = 0
     while quiet_s < 3:
@@ -209,7 +214,7 @@ async def idle() -> None:
         quiet_s = quiet_s + 1 if time.process_time() - used_s < 0.05 else 0
 
 
-async def prepare(client: Client, work: Work) -> None:
+async def prepare(client: Client, work: Workload) -> None:
     """Creates the objects that must exist before the measured pods. Returns when the scheduler is idle."""
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "important"}, "value": 1000})
     await create_nodes(client, work.nodes)
@@ -221,7 +226,9 @@ async def prepare(client: Client, work: Work) -> None:
         await client.create(f"{group}/deviceclasses", {"metadata": {"name": "gpu"}, "spec": {"selectors": [selector]}})
         slices = [resource_slice(number, work.devices) for number in range(work.nodes)]
         await create_all(client, f"{group}/resourceslices", slices)
-        await create_all(client, f"{group}/resourceclaims", [claim(f"pod-{number}") for number in range(work.pods)])
+        await create_all(
+            client, f"{group}/resourceclaims", [resource_claim(f"pod-{number}") for number in range(work.pods)]
+        )
     await create_all(client, "pods", [pod(f"large-{number}", cpu="5") for number in range(work.backlog)])
     if work.full:
         first = [pod(f"first-{n}", cpu="1", terminationGracePeriodSeconds=0) for n in range(work.nodes * 4)]
@@ -244,7 +251,7 @@ async def churn(client: Client) -> None:
         await client.delete("services", f"s{number}", NAMESPACE)
 
 
-async def measure(work: Work, profiler: cProfile.Profile | None = None) -> Object:
+async def measure(work: Workload, profiler: cProfile.Profile | None = None) -> Object:
     async with AsyncLocalCluster(nodes=0, controllers=None, tune_gc=True) as cluster, asyncio.TaskGroup() as group:
         client = cluster.client()
         bindings = Bindings(cluster.client())
@@ -271,7 +278,7 @@ async def measure(work: Work, profiler: cProfile.Profile | None = None) -> Objec
 
 
 async def measure_requests(backlog: int) -> Object:
-    """The CPU time per request, without and with a backlog of unschedulable pods.
+    """Measures the CPU time per request, without and with a backlog of unschedulable pods.
 
     Meanwhile nodes are created and deleted, and the scheduler has to check for each event whether these pods fit now.
     """
@@ -295,8 +302,8 @@ async def measure_requests(backlog: int) -> Object:
     return found
 
 
-def run(work: Work, *, profile: bool = False) -> Object:
-    """Measures one workload and prints the results. profile: also prints a profile of the CPU time."""
+def run(work: Workload, *, profile: bool = False) -> Object:
+    """Measures one workload and prints the results. With `profile`, also prints a CPU profile."""
     profiler = cProfile.Profile() if profile else None
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         found = runner.run(measure(work, profiler))
@@ -307,13 +314,13 @@ def run(work: Work, *, profile: bool = False) -> Object:
 
 
 def _best_pods_per_cpu_s(name: str, nodes: int) -> float:
-    """The better of two runs, because other processes can only slow a run down. With anti-affinity, each node gets one pod."""
-    work = WORKS[name]._replace(nodes=nodes, pods=min(nodes * 9 // 10, 900) if name == "anti_affinity" else 900)
+    """Returns the better of two runs, because other load only slows a run down. Anti-affinity needs a node per pod."""
+    work = WORKLOADS[name]._replace(nodes=nodes, pods=min(nodes * 9 // 10, 900) if name == "anti_affinity" else 900)
     return max(float(run(work)["pods_per_cpu_s"]) for _ in range(2))
 
 
 def growth() -> None:
-    """Measures and draws how the CPU time per pod grows with the number of nodes."""
+    """Measures and plots how the CPU time per pod grows with the number of nodes."""
     import matplotlib
 
     matplotlib.use("Agg")
@@ -323,11 +330,11 @@ def growth() -> None:
     curves = {}
     for name in ("basic", "spread", "anti_affinity"):
         curves[name] = [(nodes, round(1e6 / _best_pods_per_cpu_s(name, nodes))) for nodes in GROWTH]
-        axes.plot(*zip(*curves[name], strict=True), marker="o", label=WORKS[name].title)
+        axes.plot(*zip(*curves[name], strict=True), marker="o", label=WORKLOADS[name].title)
     axes.set(xscale="log", ylim=(0, None), xlabel="nodes", ylabel="CPU per pod, µs, with the API server")
     axes.grid(alpha=0.3)
     axes.legend(fontsize=8)
-    figure.savefig(PICTURE, dpi=110)
+    figure.savefig(PLOT, dpi=110)
     write("scheduler_growth", {"work": "scheduler_growth", "python": platform.python_version(), "cpu_us": curves})
 
 
@@ -339,11 +346,11 @@ def main(name: str = "", nodes: str = "", pods: str = "", *, profile: bool = Fal
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             write("scheduler_requests", runner.run(measure_requests(int(nodes or 20_000))))
         return
-    if name not in ("", *WORKS):
-        sys.exit(f"unknown work {name!r}; choose from growth, requests, {', '.join(WORKS)}")
+    if name not in ("", *WORKLOADS):
+        sys.exit(f"unknown workload {name!r}; choose from growth, requests, {', '.join(WORKLOADS)}")
     found = {
         key: run(work._replace(nodes=int(nodes or work.nodes), pods=int(pods or work.pods)), profile=profile)
-        for key, work in WORKS.items()
+        for key, work in WORKLOADS.items()
         if name in ("", key)
     }
     if not name:

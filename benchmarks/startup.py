@@ -1,9 +1,9 @@
-"""Measures how long a new cluster needs to start, for our server and etcd 3.5.1, with one and with three members.
+"""Measures the startup time of a new cluster, for kvcluster and etcd 3.5.1, with one and with three members.
 
     python -m benchmarks.startup [PAIRS]
 
-The time ends when every member has served a linearizable read, so it includes the election. Each member gets a new
-request every POLL_S until it responds. The modules of Python are compiled before, like those of an installed package.
+The measurement stops when every member has served a linearizable read, so it includes the election. Each member gets a new
+request every POLL_S until it responds. The Python modules are precompiled, like those of an installed package.
 
 etcd spends most of the time waiting for its election, for a random time between 0.1 and 1 s. Therefore RUNS times as
 many pairs are measured as requested.
@@ -39,11 +39,11 @@ def is_ready(port: int) -> bool:
     connection = ClientConnection()
     connection.call_unary("/etcdserverpb.KV/Range", READ, outcomes.append)
     try:
-        with socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S) as link:
+        with socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S) as sock:
             while not outcomes:
                 if output := connection.take_output():
-                    link.sendall(b"".join(output))
-                data = link.recv(65536)
+                    sock.sendall(b"".join(output))
+                data = sock.recv(65536)
                 if not data:
                     return False
                 connection.receive(data)
@@ -69,7 +69,7 @@ def start_ms(commands: list[list[str]], ports: list[int]) -> float:
         stop(processes)
 
 
-def start_ours(members: int) -> float:
+def start_kvcluster(members: int) -> float:
     ports, flags = member_flags(members)
     return start_ms([[sys.executable, "-m", "kvcluster", "serve", *each] for each in flags], ports)
 
@@ -93,7 +93,7 @@ def start_etcd(members: int) -> float:
 
 
 def _measure(name: str, members: int, pairs: int) -> dict[str, Any]:
-    rows = [(start_ours(members), start_etcd(members)) for _ in range(pairs)]
+    rows = [(start_kvcluster(members), start_etcd(members)) for _ in range(pairs)]
     ours, etcd = (round(statistics.median(row[n] for row in rows)) for n in (0, 1))
     ratio = statistics.median(row[0] / row[1] for row in rows)
     title = f"process start to the first response, {members} member{'s' if members > 1 else ''}"

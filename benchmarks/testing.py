@@ -39,11 +39,11 @@ POD = {
 
 
 STORES = 5
-"""How many stores each run starts, one after the other."""
+"""The number of stores that each run starts, one after the other."""
 
 
-class Took(NamedTuple):
-    """The CPU time (0: not measured) and the elapsed time of a step."""
+class Timing(NamedTuple):
+    """The CPU time (0 if not measured) and the elapsed time of a step."""
 
     cpu_ms: float
     ms: float
@@ -59,46 +59,46 @@ ROWS = {
     "pod": "reset, and a pod until it is Running",
     "etcd": "start of an etcd 3.5.1 process, to its first response",
 }
-Found = dict[str, list[Took]]
+Timings = dict[str, list[Timing]]
 
 
 @contextmanager
-def timed(found: Found, name: str) -> Iterator[None]:
+def timed(timings: Timings, name: str) -> Iterator[None]:
     cpu_s, began_s = time.process_time(), time.perf_counter()
     yield
-    took = Took((time.process_time() - cpu_s) * 1e3, (time.perf_counter() - began_s) * 1e3)
-    found.setdefault(name, []).append(took)
+    timing = Timing((time.process_time() - cpu_s) * 1e3, (time.perf_counter() - began_s) * 1e3)
+    timings.setdefault(name, []).append(timing)
 
 
 def config_maps(begin: int, end: int) -> list[dict[str, Any]]:
     return [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"c{each}"}} for each in range(begin, end)]
 
 
-def measure(found: Found) -> None:
+def measure(timings: Timings) -> None:
     """Adds one measurement to each row, except for the import and etcd, which run in other processes."""
     for _ in range(STORES):
         store = Cluster()
-        with timed(found, "store"):
+        with timed(timings, "store"):
             store.start()
         store.stop()
     with LocalCluster() as kube:  # loads the modules, which the measurements should not include
         kube.apply(POD)
     kube = LocalCluster()
-    with timed(found, "cluster"):
+    with timed(timings, "cluster"):
         kube.start()
     try:
         kube.apply(config_maps(0, 20))
         few = kube.snapshot()
         kube.apply(config_maps(20, 1000))
-        with timed(found, "snapshot"):
+        with timed(timings, "snapshot"):
             many = kube.snapshot()
-        for name, mark in (("reset", few), ("reset_1000", many)):
+        for name, snapshot in (("reset", few), ("reset_1000", many)):
             kube.settle()
-            with timed(found, name):
-                kube.restore(mark)
+            with timed(timings, name):
+                kube.restore(snapshot)
         kube.reset()
         kube.settle()
-        with timed(found, "pod"):
+        with timed(timings, "pod"):
             kube.reset()
             kube.apply(POD)
             kube.wait("pod/web", "Running")
@@ -108,15 +108,16 @@ def measure(found: Found) -> None:
 
 def main(runs: int = 7) -> dict[str, Any]:
     compileall.compile_dir(Path(apiserver.__file__).parent.parent / "apiserver", quiet=1)
-    found: Found = {}
+    timings: Timings = {}
     for _ in range(runs):
         run = subprocess.run([sys.executable, "-c", IMPORT], capture_output=True, text=True, check=True)
-        found.setdefault("import", []).append(Took(*map(float, run.stdout.split())))
-        measure(found)
-        found.setdefault("etcd", []).append(Took(0.0, start_etcd(1)))
+        timings.setdefault("import", []).append(Timing(*map(float, run.stdout.split())))
+        measure(timings)
+        timings.setdefault("etcd", []).append(Timing(0.0, start_etcd(1)))
     summary = {"work": "testing", "python": platform.python_version(), "runs": runs} | {
         name: {
-            field: round(statistics.median(getattr(took, field) for took in found[name]), 1) for field in Took._fields
+            field: round(statistics.median(getattr(timing, field) for timing in timings[name]), 1)
+            for field in Timing._fields
         }
         for name in ROWS
     }
@@ -126,13 +127,13 @@ def main(runs: int = 7) -> dict[str, Any]:
 
 
 def table_rows(summary: dict[str, Any] | None) -> list[str]:
-    """Rows for benchmarks/README.md."""
+    """Returns the table rows for benchmarks/README.md."""
     if summary is None:
         return []
     lines = ["| what a test pays for | CPU | elapsed |", "|---|---|---|"]
     for name, title in ROWS.items():
-        took = Took(**summary[name])
-        lines.append(f"| {title} | {f'{took.cpu_ms:.1f} ms' if took.cpu_ms else ''} | {took.ms:.1f} ms |")
+        timing = Timing(**summary[name])
+        lines.append(f"| {title} | {f'{timing.cpu_ms:.1f} ms' if timing.cpu_ms else ''} | {timing.ms:.1f} ms |")
     return lines
 
 

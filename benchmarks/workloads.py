@@ -1,6 +1,6 @@
-"""Benchmarks KV and watch workloads on our server and etcd 3.5.1: `python -m benchmarks.works [NAME [PAIRS]]`
+"""Benchmarks KV and watch workloads on kvcluster and etcd 3.5.1: `python -m benchmarks.workloads [NAME [PAIRS]]`
 
-WORKS lists the workloads. Most have 32 callers on 4 connections and values of 256 bytes; reads are
+WORKLOADS lists the workloads. Most have 32 clients on 4 connections and values of 256 bytes; reads are
 linearizable. The load comes from kvcluster.bench, like that of `kvcluster bench`, which can measure any server.
 """
 
@@ -24,7 +24,7 @@ WATCH = replace(
 )
 
 
-class Work(NamedTuple):
+class Workload(NamedTuple):
     """A workload, and the cluster that it runs against."""
 
     name: str
@@ -34,12 +34,12 @@ class Work(NamedTuple):
     on_disk: bool = False
 
 
-WORKS = [
-    Work("put", "put, 1 member", UNARY, 1),
-    Work("range", "range, linearizable, 1 member", replace(UNARY, workload="range"), 1),
-    Work("txn_create", "txn create, 1 member", replace(UNARY, workload="txn", mode="create"), 1),
-    Work("watch", "watch, 500 watchers of a prefix on 50 streams", WATCH, 1),
-    Work(
+WORKLOADS = [
+    Workload("put", "put, 1 member", UNARY, 1),
+    Workload("range", "range, linearizable, 1 member", replace(UNARY, workload="range"), 1),
+    Workload("txn_create", "txn create, 1 member", replace(UNARY, workload="txn", mode="create"), 1),
+    Workload("watch", "watch, 500 watchers of a prefix on 50 streams", WATCH, 1),
+    Workload(
         "watch_keys",
         "puts under 10,000 watchers of distinct keys on 100 streams",
         replace(
@@ -47,26 +47,26 @@ WORKS = [
         ),
         1,
     ),
-    Work("put_disk", "put, 1 member with a disk", UNARY, 1, on_disk=True),
-    Work(
+    Workload("put_disk", "put, 1 member with a disk", UNARY, 1, on_disk=True),
+    Workload(
         "put_disk_1",
         "put, 1 member with a disk, 1 caller",
         replace(UNARY, clients=1, conns=1, total=4_000),
         1,
         on_disk=True,
     ),
-    Work("put_3", "put, 3 members", UNARY, 3),
-    Work("range_3", "range, linearizable, 3 members", replace(UNARY, workload="range"), 3),
-    Work("watch_3", "watch, 500 watchers of a prefix on 50 streams, 3 members", WATCH, 3),
+    Workload("put_3", "put, 3 members", UNARY, 3),
+    Workload("range_3", "range, linearizable, 3 members", replace(UNARY, workload="range"), 3),
+    Workload("watch_3", "watch, 500 watchers of a prefix on 50 streams, 3 members", WATCH, 3),
 ]
 
 
-async def _measure(work: Work, server: Server) -> Figures:
+async def _measure(work: Workload, server: Server) -> Figures:
     plan = replace(work.plan, endpoints=list(server.endpoints), server_pids=list(server.pids))
     return await measure_plan(plan, by_puts=work.name == "watch_keys")
 
 
-def run(work: Work, pairs: int = 5) -> dict[str, Any]:
+def run(work: Workload, pairs: int = 5) -> dict[str, Any]:
     return run_pairs(
         work.name,
         work.title,
@@ -78,7 +78,7 @@ def run(work: Work, pairs: int = 5) -> dict[str, Any]:
 
 
 def main(name: str = "", pairs: str = "5") -> None:
-    for work in WORKS:
+    for work in WORKLOADS:
         if not name or work.name == name:
             run(work, int(pairs))
 

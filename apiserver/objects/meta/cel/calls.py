@@ -61,7 +61,7 @@ class _Invocation:
         plain: The functions that have a constant cost and do not need the Evaluation, by argument classes.
     """
 
-    __slots__ = ("_known", "_overloads", "plain")
+    __slots__ = ("_cache", "_overloads", "plain")
 
     def __init__(self, overloads: list[Overload]) -> None:
         self._overloads = overloads

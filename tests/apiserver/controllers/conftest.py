@@ -28,7 +28,7 @@ CONTAINERS = [{"name": "c", "image": "i", "ports": [{"name": "web", "containerPo
 
 
 def owned_by(*owners: Object, **flags: bool) -> Object:
-    """Metadata with owner references. flags: `controller` or `blockOwnerDeletion`."""
+    """Returns metadata with owner references. `flags` may set `controller` or `blockOwnerDeletion`."""
     references = [
         {
             "apiVersion": owner["apiVersion"],
@@ -114,14 +114,14 @@ class World:
         return await self.client.get(resource, name, namespace)
 
     async def pods(self) -> dict[str, Object]:
-        """All pods by name, including those being deleted."""
+        """Returns all pods by name, including those being deleted."""
         return {pod["metadata"]["name"]: pod for pod in await self.all("pods")}
 
     async def undeleted_pods(self) -> dict[str, Object]:
         return {name: pod for name, pod in (await self.pods()).items() if "deletionTimestamp" not in pod["metadata"]}
 
     async def events(self, namespace: str = "default") -> list[tuple[str, str]]:
-        """(reason, message) of each event that the controllers have recorded."""
+        """Returns (reason, message) of each Event that the controllers have recorded."""
         for manager in self.managers:
             for recorder in manager.recorders:
                 await recorder.flushed()

@@ -9,7 +9,7 @@ CLUSTER_ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
 
 
 def role(name, *rules, labels=None, combines=None):
-    """combines: the labels of the roles whose rules this one gets."""
+    """Builds a ClusterRole that aggregates the roles with the labels `combines`."""
     obj = {
         "metadata": {"name": name, "labels": labels or {}},
         "rules": list(rules),

@@ -135,7 +135,7 @@ def test_an_external_metric_scales_to_zero_and_back(kube, jobs):
     kube.advance(seconds=30)
     kube.wait("hpa/web", "ScaledToZero=False")
     assert _replicas(kube) == 4
-    kube.apply(WEB.replace("replicas: 2", "replicas: 0"))  # what a user has stopped remains stopped
+    kube.apply(WEB.replace("replicas: 2", "replicas: 0"))  # a workload that a user scaled to zero stays at zero
     kube.advance(minutes=1)
     kube.wait("hpa/web", "ScalingActive=False")
     assert _conditions(kube)["ScalingActive"] == ("False", "ScalingDisabled")

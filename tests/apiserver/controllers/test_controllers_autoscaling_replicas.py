@@ -116,7 +116,7 @@ UP = {**DOWN, "stabilizationWindowSeconds": 0}
 
 
 def _limit(current: int, proposed: int, past: ScalingHistory | None = None, **behavior) -> tuple[int, str, str]:
-    """(replicas, reason of AbleToScale, reason of ScalingLimited) with 2 to 20 pods."""
+    """Returns (replicas, reason of AbleToScale, reason of ScalingLimited) for limits of 2 to 20 pods."""
     spec = {"minReplicas": 2, "maxReplicas": 20}
     if behavior:
         spec["behavior"] = {"scaleUp": UP, "scaleDown": DOWN, **behavior}  # type: ignore[assignment]

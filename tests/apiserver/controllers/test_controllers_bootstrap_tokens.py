@@ -9,7 +9,7 @@ NAMES = ("bootstrap-signer-controller", "token-cleaner-controller")
 
 
 def test_the_signature_is_that_of_kubernetes():
-    """Made by kube-controller-manager 1.34.3."""
+    """The expected signature was produced by kube-controller-manager 1.34.3."""
     signature = "eyJhbGciOiJIUzI1NiIsImtpZCI6ImF5Nzh3aiJ9.."
     assert sign("", "ay78wj", "n861jpmg7pna2yo6").startswith(signature)
 

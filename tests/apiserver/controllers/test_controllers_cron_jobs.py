@@ -31,8 +31,8 @@ async def advance(world, seconds: float, steps: int = 1) -> None:
         await world.settle()
 
 
-async def end(world, name: str, type: str = "Complete") -> None:
-    """Sets the status of a finished Job. type: "Complete" or "Failed"."""
+async def finish(world, name: str, type: str = "Complete") -> None:
+    """Sets the status of a finished Job. `type` is "Complete" or "Failed"."""
     now = "2023-11-14T23:00:00Z"
     reason = {"Complete": "CompletionsReached", "Failed": "BackoffLimitExceeded"}[type]
     before = {"Complete": "SuccessCriteriaMet", "Failed": "FailureTarget"}[type]
@@ -64,7 +64,7 @@ async def test_a_job_is_created_at_each_scheduled_time(crons):
     assert [reference["name"] for reference in current["active"]] == [name]
     await advance(crons, 300.0)
     assert len(await crons.names(JOBS)) == 2
-    await end(crons, name)
+    await finish(crons, name)
     await crons.settle()
     current = await status(crons)
     assert len(current["active"]) == 1 and current["lastSuccessfulTime"] == "2023-11-14T23:00:00Z"
@@ -111,7 +111,7 @@ async def test_finished_jobs_beyond_the_history_limits_are_deleted(crons):
         await advance(crons, 300.0)
         for name in await crons.names(JOBS):
             if not ((await crons.one(JOBS, name)).get("status") or {}).get("conditions"):
-                await end(crons, name, type)
+                await finish(crons, name, type)
         await crons.settle()
     assert len(await crons.names(JOBS)) == 1
 
@@ -127,7 +127,7 @@ async def test_a_year_of_missed_times_creates_one_job_and_a_warning(crons):
     assert "TooManyMissedTimes" in {reason for reason, _ in await crons.events()}
 
 
-async def test_an_event_reports_a_schedule_that_never_comes(crons):
+async def test_an_event_reports_a_schedule_that_never_fires(crons):
     await crons.client.create(CRON_JOBS, cron_job("0 0 31 2 *"))
     await crons.settle()
     why = "invalid schedule: 0 0 31 2 * : time difference between two schedules is less than 1 second"
@@ -148,7 +148,7 @@ async def test_finished_jobs_are_deleted_after_their_ttl(world):
     template = {"spec": {"containers": [{"name": "c", "image": "i"}], "restartPolicy": "Never"}}
     spec = {"template": template, "ttlSecondsAfterFinished": 3600}
     await world.client.create(JOBS, {"metadata": {"name": "work", "namespace": "default"}, "spec": spec})
-    await end(world, "work")
+    await finish(world, "work")
     await world.settle()
     world.clock.advance(3600.0)
     await world.settle()

@@ -19,7 +19,7 @@ async def daemons(world):
 
 
 async def add_node(world, name: str) -> None:
-    """node-0 has the label disk=ssd, all others disk=hdd."""
+    """Adds a node. node-0 has the label disk=ssd, and all other nodes disk=hdd."""
     await world.add_node(name, {"kubernetes.io/hostname": name, "disk": "ssd" if name == "node-0" else "hdd"})
 
 
@@ -31,7 +31,7 @@ def daemon_set(template_spec: dict | None = None, **spec) -> dict:
 
 
 def node_of(pod: dict) -> str:
-    """The node that the pod's affinity requires."""
+    """Returns the node that the pod's affinity requires."""
     required = pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
     (term,) = required["nodeSelectorTerms"]
     (field,) = term["matchFields"]
@@ -44,7 +44,7 @@ async def nodes_with_pods(world) -> list[str]:
 
 
 async def images(world) -> dict[str, list[str]]:
-    """The images of the pods on each node."""
+    """Returns the images of the pods on each node."""
     found: dict[str, list[str]] = {}
     for pod in (await world.undeleted_pods()).values():
         found.setdefault(node_of(pod), []).append(pod["spec"]["containers"][0]["image"])
@@ -136,7 +136,7 @@ async def test_a_rolling_update_replaces_one_pod_at_a_time(daemons):
     assert [r["revision"] for r in await daemons.all("apps/v1/controllerrevisions")] == [1, 2]
 
 
-async def test_with_surge_the_new_pod_starts_before_the_old_one_ends(daemons):
+async def test_with_surge_the_new_pod_starts_before_the_old_one_stops(daemons):
     rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
     await daemons.client.create(SETS, daemon_set(updateStrategy=rolling))
     await daemons.settle()

@@ -13,7 +13,7 @@ EXTENDED = "requests.example.com/gpu"
 
 
 def claim(name: str, *requests: dict, **metadata) -> dict:
-    """requests: what each request has under `exactly`, or a list of its alternatives."""
+    """Builds a ResourceClaim. Each of `requests` is the content of `exactly`, or a list of alternatives."""
     named = [
         {"name": f"r-{i}", "firstAvailable": [{"name": f"a-{j}", **each} for j, each in enumerate(request)]}
         if isinstance(request, list)

@@ -1,4 +1,4 @@
-"""Pods that use a device with a NoExecute taint are deleted, and DeviceTaintRules say what they do or would do."""
+"""Eviction of pods that use a device with a NoExecute taint, and the status of DeviceTaintRules."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BROKEN = {"key": "gpu.example.com/broken", "effect": "NoExecute"}
 
 
 async def publish(world, *, generation: int = 1, **taints: list[dict]) -> None:
-    """Publishes the devices gpu-0 and gpu-1 of node-0. taints: by device, as gpu_0=[…]."""
+    """Publishes the devices gpu-0 and gpu-1 of node-0. `taints` are given by device, as in gpu_0=[…]."""
     now = format_time(world.clock.now_s())
     devices = [
         {"name": f"gpu-{i}", "taints": [{**taint, "timeAdded": now} for taint in taints.get(f"gpu_{i}", ())]}
@@ -32,7 +32,7 @@ async def publish(world, *, generation: int = 1, **taints: list[dict]) -> None:
 
 
 async def add_user(world, name: str, device: str, *tolerations: dict) -> None:
-    """Adds a running pod with a claim for a device. tolerations: those of the request, which the scheduler copies."""
+    """Adds a running pod with a claim for a device. The request has the `tolerations`, which the scheduler copies."""
     await add_claim(world, name)
     await world.add_pod(name, nodeName="node-0", resourceClaims=[{"name": "gpu", "resourceClaimName": name}])
     await allocate(world, name, name, device=device, tolerations=tolerations)
@@ -45,7 +45,7 @@ async def add_rule(world, name: str = "maintenance", effect: str = "NoExecute", 
 
 
 async def report(world, name: str = "maintenance") -> tuple[str, str, str]:
-    """Status, reason and message of the rule's only condition."""
+    """Returns the status, reason and message of the rule's only condition."""
     [condition] = (await world.one(RULES, name, None))["status"]["conditions"]
     assert condition["type"] == "EvictionInProgress"
     return condition["status"], condition["reason"], condition["message"]
@@ -76,7 +76,7 @@ async def test_pods_are_deleted_after_the_toleration_seconds_of_their_claim(worl
     assert sorted(await world.undeleted_pods()) == ["ever", "other-device"]
 
 
-async def test_a_deleted_pod_says_why(world):
+async def test_an_evicted_pod_has_the_reason_in_its_status(world):
     await world.run(CONTROLLER)
     await add_user(world, "train", "gpu-0")
     await publish(world, gpu_0=[BROKEN])
@@ -88,7 +88,7 @@ async def test_a_deleted_pod_says_why(world):
     assert condition["message"] == "Device Taint manager: deleting due to NoExecute taint"
 
 
-async def test_no_pod_is_deleted_if_the_taint_goes_in_time(world):
+async def test_no_pod_is_deleted_if_the_taint_is_removed_in_time(world):
     await world.run(CONTROLLER)
     await add_user(world, "train", "gpu-0", {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 60})
     await add_rule(world, device="gpu-0")
@@ -100,7 +100,7 @@ async def test_no_pod_is_deleted_if_the_taint_goes_in_time(world):
 
 
 async def test_a_toleration_without_an_effect_does_not_keep_a_pod(world):
-    """As in Kubernetes. The scheduler accepts it, so a pod may be placed and deleted again and again."""
+    """This is upstream's behavior. The scheduler accepts the toleration, so a pod may be evicted repeatedly."""
     await world.run(CONTROLLER)
     await publish(world, gpu_0=[BROKEN])
     await add_user(world, "train", "gpu-0", {"operator": "Exists"})
@@ -161,8 +161,8 @@ async def test_a_restarted_controller_evicts_at_the_same_time(world):
     assert await world.undeleted_pods() == {}
 
 
-async def must_go(world, device: str, tolerations: list[dict]) -> bool:
-    """Whether a pod with this device has to be deleted by now, computed from all objects."""
+async def must_be_evicted(world, device: str, tolerations: list[dict]) -> bool:
+    """Returns whether a pod with this device must be evicted by now, computed from all objects."""
     slices = [each["spec"] for each in await world.all(SLICES, None)]
     newest = max((spec["pool"]["generation"] for spec in slices), default=0)
     current = [each for spec in slices if spec["pool"]["generation"] == newest for each in spec["devices"]]
@@ -213,5 +213,5 @@ async def test_random_taints_evict_the_pods_that_do_not_tolerate_them(world, see
                 if random.random() < 0.5:
                     await world.client.delete(SLICES, f"slice-{generation - 1}")
         await pass_time(world, random.choice([0, 5, 40]))
-        pods = {name: pod for name, pod in pods.items() if not await must_go(world, *pod)}
+        pods = {name: pod for name, pod in pods.items() if not await must_be_evicted(world, *pod)}
         assert set(await world.undeleted_pods()) == set(pods), f"step {step}"

@@ -7,7 +7,7 @@ import pytest
 from apiserver.errors import ignoring
 from tests.apiserver.controllers.conftest import CONTAINERS, owned_by
 
-BUDGETS = "policy/v1/poddisruptionbudgets"
+PDBS = "policy/v1/poddisruptionbudgets"
 
 
 async def add_replica_set(world, replicas: int) -> dict:
@@ -20,12 +20,12 @@ async def add_replica_set(world, replicas: int) -> dict:
 async def add_pdb(world, **spec) -> None:
     metadata = {"name": "budget", "namespace": "default"}
     spec = {"selector": {"matchLabels": {"app": "web"}}, **spec}
-    await world.client.create(BUDGETS, {"metadata": metadata, "spec": spec})
+    await world.client.create(PDBS, {"metadata": metadata, "spec": spec})
 
 
 async def counts(world) -> tuple[int, int, int, int]:
-    """(allowed disruptions, current healthy, desired healthy, expected pods)"""
-    budget = await world.one(BUDGETS, "budget")
+    """Returns (allowed disruptions, current healthy, desired healthy, expected pods)."""
+    budget = await world.one(PDBS, "budget")
     status = budget["status"]
     assert status["observedGeneration"] == budget["metadata"]["generation"], "the status is not up to date"
     fields = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods")
@@ -33,7 +33,7 @@ async def counts(world) -> tuple[int, int, int, int]:
 
 
 async def condition(world) -> tuple[str, str]:
-    (found,) = (await world.one(BUDGETS, "budget"))["status"]["conditions"]
+    (found,) = (await world.one(PDBS, "budget"))["status"]["conditions"]
     assert found["type"] == "DisruptionAllowed"
     return found["status"], found["reason"]
 
@@ -68,7 +68,7 @@ async def test_events_say_why_pods_cannot_be_evicted(world):
     selector = "&LabelSelector{MatchLabels:map[string]string{app: web,},MatchExpressions:[]LabelSelectorRequirement{},}"
     assert f"(selector: {selector}) were found to be unmanaged" in message
     spec = {"minAvailable": 1, "selector": {}}
-    await world.client.create(BUDGETS, {"metadata": {"name": "second", "namespace": "default"}, "spec": spec})
+    await world.client.create(PDBS, {"metadata": {"name": "second", "namespace": "default"}, "spec": spec})
     await world.settle()
     await world.add_pod("another")
     await world.settle()
@@ -113,12 +113,12 @@ async def test_a_pod_being_evicted_counts_as_disrupted_for_two_minutes(world):
     await world.settle()
     assert (await counts(world))[0] == 2
     now = "2023-11-14T22:13:20Z"
-    budget = await world.one(BUDGETS, "budget")
+    budget = await world.one(PDBS, "budget")
     budget["status"]["disruptedPods"] = {"web-0": now, "gone": now}
-    await world.client.update_status(BUDGETS, budget)
+    await world.client.update_status(PDBS, budget)
     await world.settle()
     assert (await counts(world))[:2] == (1, 2)
-    assert list((await world.one(BUDGETS, "budget"))["status"]["disruptedPods"]) == ["web-0"]
+    assert list((await world.one(PDBS, "budget"))["status"]["disruptedPods"]) == ["web-0"]
     world.clock.advance(122.0)
     await world.settle()
     assert (await counts(world))[:2] == (2, 3)
@@ -166,10 +166,8 @@ async def test_a_deleted_pv_is_kept_while_it_is_bound(world):
 async def test_conditions_of_other_controllers_are_kept(world):
     await add_pdb(world, minAvailable=1)
     other = {"type": "Audited", "status": "True", "reason": "Test", "lastTransitionTime": "2026-01-01T00:00:00Z"}
-    await world.client.patch_status(
-        BUDGETS, "budget", {"status": {"conditions": [other]}}, "default", patch_type="merge"
-    )
+    await world.client.patch_status(PDBS, "budget", {"status": {"conditions": [other]}}, "default", patch_type="merge")
     await world.run("disruption-controller")
     await world.settle()
-    conditions = (await world.one(BUDGETS, "budget"))["status"]["conditions"]
+    conditions = (await world.one(PDBS, "budget"))["status"]["conditions"]
     assert [c.get("type") for c in conditions] == ["Audited", "DisruptionAllowed"]

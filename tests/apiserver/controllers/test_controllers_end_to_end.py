@@ -76,7 +76,7 @@ def is_ready(pod: dict) -> bool:
 
 
 def running(count: int, image: str = "web:1") -> Callable[[list[dict]], bool]:
-    """A condition for `until`: exactly `count` pods of the Deployment exist, all ready and of this image."""
+    """Returns a predicate for `until`: exactly `count` pods of the Deployment exist, all ready and of this image."""
 
     def holds(pods: list[dict]) -> bool:
         ours = [pod for pod in pods if pod["metadata"].get("labels", {}).get("app") == "web"]
@@ -87,7 +87,7 @@ def running(count: int, image: str = "web:1") -> Callable[[list[dict]], bool]:
 
 
 def rolled_out(replicas: int) -> Callable[[list[dict]], bool]:
-    """A condition for `until`: the Deployment reports this many pods, all updated and available."""
+    """Returns a predicate for `until`: the Deployment reports this many pods, all updated and available."""
 
     def holds(deployments: list[dict]) -> bool:
         (current,) = deployments

@@ -30,7 +30,7 @@ async def status(world) -> dict:
 
 
 async def conditions(world) -> list[tuple[str, str, str]]:
-    """(type, status, reason)"""
+    """Returns (type, status, reason) of each condition of the Job."""
     found = (await status(world)).get("conditions") or []
     return [(c["type"], c["status"], c["reason"]) for c in found]
 
@@ -48,7 +48,7 @@ async def active_indexes(world) -> list[str]:
 
 
 async def pod_of_index(world, index: int) -> str:
-    """The name of the active pod of an index."""
+    """Returns the name of the active pod of an index."""
     pods = await world.pods()
     (found,) = [n for n in await active(world) if n.startswith(f"work-{index}-")]
     assert pods[found]["spec"]["hostname"] == f"work-{index}"
@@ -216,7 +216,7 @@ async def test_stopped_pods_are_not_ready_any_more(jobs, caplog):
     assert not caplog.messages
 
 
-async def test_a_job_without_completions_ends_after_its_running_pods(jobs):
+async def test_a_job_without_completions_finishes_after_its_running_pods(jobs):
     obj = job(parallelism=2)
     obj["spec"]["completions"] = None
     await jobs.client.create(JOBS, obj)
@@ -315,7 +315,7 @@ async def test_a_pod_failure_policy_ignores_failures_or_fails_the_job(jobs):
     assert failed["message"] == message
 
 
-async def test_a_success_policy_ends_a_job_early(jobs):
+async def test_a_success_policy_completes_a_job_early(jobs):
     policy = {"rules": [{"succeededIndexes": "0", "succeededCount": 1}]}
     await jobs.client.create(JOBS, job(completionMode="Indexed", completions=3, parallelism=3, successPolicy=policy))
     await jobs.settle()

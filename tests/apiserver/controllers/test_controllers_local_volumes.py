@@ -17,7 +17,7 @@ from tests.waiting import WAIT_S
 
 
 def claim(name: str, node: str = "", **spec) -> Object:
-    """node: the node that the scheduler has selected for the pod that uses the claim."""
+    """Builds a PVC. `node` is the node that the scheduler has selected for the pod that uses it."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, **spec}
     annotations = {SELECTED_NODE: node} if node else {}
     return {"metadata": {"name": name, "namespace": "default", "annotations": annotations}, "spec": spec}
@@ -154,11 +154,11 @@ async def test_a_directory_that_cannot_be_created_is_reported(volumes, tmp_path)
     (tmp_path / "volumes").write_text("not a directory")
     await volumes.client.create("persistentvolumeclaims", claim("data", "n"))
     await volumes.settle()
-    (text,) = {message for reason, message in await volumes.events() if reason == "ProvisioningFailed"}
-    assert text.startswith('failed to provision volume with StorageClass "standard": ')
+    (event_message,) = {message for reason, message in await volumes.events() if reason == "ProvisioningFailed"}
+    assert event_message.startswith('failed to provision volume with StorageClass "standard": ')
 
 
-async def test_a_machine_that_has_joined_gets_a_directory_of_its_own(volumes, tmp_path):
+async def test_an_external_node_gets_a_directory_of_its_own(volumes, tmp_path):
     await volumes.client.create("nodes", {"metadata": {"name": "n1", "labels": {"kubernetes.io/hostname": "host-1"}}})
     await volumes.settle()
     await volumes.client.create("persistentvolumeclaims", claim("data", node="n1"))

@@ -1,4 +1,4 @@
-"""The controllers that only real machines need: node IPAM and CSI attach/detach.
+"""The controllers that only external nodes need: node IPAM and CSI attach/detach.
 
 The expected values are those of a kube-controller-manager.
 """
@@ -43,7 +43,7 @@ async def use_disk(world, name, node):
     await create(world, "pods", name, {"nodeName": node, "containers": [container], "volumes": [volume]})
 
 
-async def test_a_volume_moves_from_machine_to_machine(world):
+async def test_a_volume_moves_from_node_to_node(world):
     await create(world, "persistentvolumes", "disk", DISK)
     await create(world, "persistentvolumeclaims", "data", CLAIM)
     for node in ("n1", "n2"):

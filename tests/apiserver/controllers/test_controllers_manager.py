@@ -1,4 +1,4 @@
-"""Which controllers a ControllerManager runs."""
+"""The selection of controllers in a ControllerManager."""
 
 from __future__ import annotations
 

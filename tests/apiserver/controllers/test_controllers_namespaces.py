@@ -48,7 +48,7 @@ async def is_gone(world) -> bool:
     return "team" not in await world.names("namespaces", None)
 
 
-async def test_a_finalizer_delays_the_end_of_a_namespace_and_is_reported(world):
+async def test_a_finalizer_delays_the_deletion_of_a_namespace_and_is_reported(world):
     await world.run("namespace-controller")
     await add_namespace(world)
     await world.client.create("configmaps", config_map("held", finalizers=["example.com/hold"]))

@@ -12,7 +12,7 @@ NODE_READY = {"type": "Ready", "status": "True", "lastTransitionTime": "2023-11-
 
 
 async def taints(world) -> set[tuple[str, str]]:
-    """(key, effect) of the taints of node-0."""
+    """Returns (key, effect) of each taint of node-0."""
     found = (await world.one("nodes", "node-0", None))["spec"].get("taints") or []
     return {(taint["key"], taint["effect"]) for taint in found}
 
@@ -128,7 +128,7 @@ async def test_a_controller_that_was_suspended_gives_all_nodes_a_new_grace_perio
     assert await readiness() == ["Unknown", "Unknown"]
 
 
-async def test_a_lease_without_a_node_is_forgotten(world):
+async def test_a_lease_without_a_node_is_not_tracked(world):
     await world.run("node-lifecycle-controller")
     await world.client.create(LEASES, {"metadata": {"name": "node-0", "namespace": "kube-node-lease"}})
     await world.settle()
@@ -259,7 +259,7 @@ async def test_an_eviction_is_cancelled_without_the_taint_or_the_pod(world, is_d
     assert bool(await world.undeleted_pods()) != is_deleted
 
 
-async def test_an_evicted_pod_is_not_cancelled_when_the_garbage_collector_ends_it(world):
+async def test_an_evicted_pod_is_not_cancelled_when_the_garbage_collector_deletes_it(world):
     await world.run("taint-eviction-controller")
     await world.add_node("node-0")
     await world.add_pod("p", nodeName="node-0")
@@ -331,7 +331,7 @@ async def test_pods_of_a_deleted_node_are_marked_as_failed(world):
     assert pod["status"]["phase"] == "Failed" and pod["metadata"]["deletionTimestamp"]
 
 
-async def test_a_pod_that_is_deleted_before_it_has_a_node_ends_as_failed(world):
+async def test_a_pod_that_is_deleted_before_it_has_a_node_is_marked_as_failed(world):
     """A finalizer's owner, such as a Job with a podFailurePolicy, waits for the pod to reach a terminal phase."""
     await world.run("pod-garbage-collector-controller")
     await world.add_pod("held", ready=False, metadata={"finalizers": ["example.com/hold"]})
@@ -340,7 +340,7 @@ async def test_a_pod_that_is_deleted_before_it_has_a_node_ends_as_failed(world):
     assert (await world.one("pods", "held"))["status"]["phase"] == "Failed"
 
 
-async def test_a_missing_node_without_pods_is_forgotten(world):
+async def test_a_missing_node_without_pods_is_not_tracked(world):
     await world.run("pod-garbage-collector-controller")
     for _ in range(2):
         await world.add_pod("p", nodeName="nowhere")

@@ -14,7 +14,7 @@ STEPS = 12
 
 
 class JumpingClock:
-    """Passes everything on to another clock. The time jumps beyond the limit when it is read for the `jump_at`-th time."""
+    """A clock that delegates to another one. The time jumps beyond the limit at the `jump_at`-th read."""
 
     def __init__(self, clock: ManualTimerClock) -> None:
         self._clock = clock
@@ -41,7 +41,7 @@ def jumping(world):
 
 
 def build(name: str, **spec: Any) -> dict:
-    """A workload with one pod."""
+    """Builds a workload with one pod."""
     labels = {"app": name}
     template = {"metadata": {"labels": labels}, "spec": {"containers": CONTAINERS}}
     spec = {"selector": {"matchLabels": labels}, "template": template, **spec}

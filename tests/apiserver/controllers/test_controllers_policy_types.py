@@ -11,7 +11,7 @@ POLICIES = "admissionregistration.k8s.io/v1/validatingadmissionpolicies"
 
 def policy(name: str, group: str, resource: str, *expressions: str) -> Any:
     rule = {"apiGroups": [group], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": [resource]}
-    validations = [{"expression": text} for text in expressions]
+    validations = [{"expression": expression} for expression in expressions]
     return {
         "metadata": {"name": name},
         "spec": {"matchConstraints": {"resourceRules": [rule]}, "validations": validations},

@@ -40,7 +40,7 @@ async def has_used(world, name: str = "q", **used: str) -> bool:
 
 
 async def rejection(world, resource: str, obj: dict) -> str:
-    """The message with which the server rejects the creation of this object."""
+    """Returns the message with which the server rejects the creation of this object."""
     with pytest.raises(StatusError) as caught:
         await world.client.create(resource, obj)
     assert caught.value.code == 403

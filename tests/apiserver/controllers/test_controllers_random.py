@@ -28,7 +28,7 @@ async def edit(world, resource: str, name: str, spec: dict, number: int) -> None
 
 
 async def delete(world, name: str) -> None:
-    """Deletes a pod. The controller may have deleted it already, as one too many."""
+    """Deletes a pod. The controller may have deleted it already as surplus."""
     with ignoring("NotFound"):
         await world.client.delete("pods", name, "default", grace_period_s=0)
 
@@ -55,7 +55,7 @@ async def test_a_job_completes_and_counts_every_pod_once(world, seed, mode):
         match random.randrange(8):
             case 0 | 1 | 2 if names:
                 await world.finish(name := random.choice(names))
-                # Without a finalizer, the controller had already removed the pod from the Job, as one too many.
+                # Without a finalizer, the controller had already removed the pod from the Job as surplus.
                 finished += bool((await world.pods()).get(name, {}).get("metadata", {}).get("finalizers"))
                 if random.random() < 0.5:
                     await delete(world, name)
@@ -140,7 +140,7 @@ async def test_a_stateful_set_reaches_its_latest_spec(world, seed, policy):
 
 @pytest.mark.parametrize("seed", range(4))
 async def test_only_pods_that_may_run_keep_devices(world, seed):
-    """Pods come and go, a scheduler allocates their claims, users delete claims, and the controllers are restarted."""
+    """Pods are created and deleted, a scheduler allocates claims, users delete claims, and controllers restart."""
     random = Random(seed)
     names = ("resourceclaim-controller", "garbage-collector-controller")
     await world.run(*names)
@@ -187,7 +187,7 @@ async def test_only_pods_that_may_run_keep_devices(world, seed):
 
 
 async def claims_of(world, pod_name: str) -> list[str]:
-    """The names of the claims that a pod uses."""
+    """Returns the names of the claims that a pod uses."""
     pod = await world.one("pods", pod_name)
     noted = (pod.get("status") or {}).get("resourceClaimStatuses") or ()
     named = [claim["resourceClaimName"] for claim in pod["spec"]["resourceClaims"] if "resourceClaimName" in claim]

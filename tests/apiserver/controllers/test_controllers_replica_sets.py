@@ -76,7 +76,7 @@ async def test_while_many_pods_become_ready_the_status_is_written_once_a_second(
 
 @pytest.fixture
 def counted(monkeypatch) -> list[str]:
-    """The key of each ReplicaSet whose pods were counted, as often as they were."""
+    """Records the key of a ReplicaSet each time its pods are counted."""
     keys: list[str] = []
     reconcile = ReplicaSetController.reconcile
 
@@ -88,7 +88,7 @@ def counted(monkeypatch) -> list[str]:
     return keys
 
 
-async def test_while_many_pods_end_they_are_not_counted_for_each(world, counted):
+async def test_while_many_pods_terminate_they_are_not_counted_for_each(world, counted):
     await world.run("replicaset-controller")
     template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": CONTAINERS, "nodeName": "node-0"}}
     spec = {"replicas": 60, "selector": {"matchLabels": {"app": "web"}}, "template": template}
@@ -127,14 +127,14 @@ async def has_replicas(world, name: str, wanted: int) -> bool:
 
 
 class StuckWebPods(PassingTransport):
-    """Creates 63 pods of the ReplicaSet "web", and never responds to further creates. `asked` counts all of them."""
+    """Creates 63 pods of the ReplicaSet "web", and never responds to further creates. `attempts` counts all of them."""
 
-    asked = 0
+    attempts = 0
 
     async def request(self, method, path, *, body=b"", **others):
         if method == "POST" and b'"generateName":"web-"' in body:
-            self.asked += 1
-            if self.asked > 63:
+            self.attempts += 1
+            if self.attempts > 63:
                 await asyncio.Event().wait()
         return await super().request(method, path, body=body, **others)
 
@@ -143,10 +143,10 @@ async def test_few_pods_are_created_at_a_time_and_no_owner_waits_for_another(wor
     transport = world.connect_through(StuckWebPods)
     await world.run("replicaset-controller")
     await world.client.create(SETS, build_set("web", 200))
-    await world.until(lambda: transport.asked > 63)
+    await world.until(lambda: transport.attempts > 63)
     await world.client.create(SETS, build_set("blog", 3))
     await world.until(lambda: has_replicas(world, "blog", 3))
-    assert transport.asked == 63 + MAX_REQUESTS
+    assert transport.attempts == 63 + MAX_REQUESTS
 
 
 async def test_while_many_pods_become_ready_they_are_counted_once_a_second(world, counted):

@@ -19,12 +19,12 @@ SHARED = {"resourceClaims": [{"name": "gpu", "resourceClaimName": "shared"}]}
 
 
 async def claims(world) -> dict[str, dict]:
-    """All claims by name."""
+    """Returns all claims by name."""
     return {claim["metadata"]["name"]: claim for claim in await world.all(CLAIMS)}
 
 
 async def users_of(world, claim_name: str) -> list[str] | None:
-    """The pods that the claim is reserved for; None if no device is allocated."""
+    """Returns the pods that the claim is reserved for, or None if no device is allocated."""
     status = (await world.one(CLAIMS, claim_name)).get("status") or {}
     return [user["name"] for user in status.get("reservedFor") or ()] if status.get("allocation") else None
 
@@ -161,7 +161,7 @@ async def test_an_allocated_claim_is_reserved_for_pods_that_were_bound_by_hand(w
     assert await users_of(world, "shared") == ["a", "by-hand"]
 
 
-async def test_the_claim_for_extended_resources_ends_with_its_pod(world):
+async def test_the_claim_for_extended_resources_is_deleted_with_its_pod(world):
     await world.run(CONTROLLER)
     container = {"name": "c", "image": "i", "resources": {"limits": {"example.com/gpu": "1"}}}
     await world.add_pod("train", nodeName="node-0", containers=[container])

@@ -28,7 +28,7 @@ class ConflictsOnce(PassingTransport):
 
 
 async def test_a_stateful_set_gets_a_pod_whose_name_was_in_use(world):
-    """As after `kubectl replace --force`, while pods of the old set are still terminating."""
+    """This happens after `kubectl replace --force`, while pods of the old StatefulSet are still terminating."""
     await world.add_pod("web-0", metadata={"labels": {"app": "other"}})
     await world.run("statefulset-controller")
     spec = {"replicas": 1, "serviceName": "web", "selector": {"matchLabels": {"app": "web"}}, "template": TEMPLATE}

@@ -132,7 +132,7 @@ def test_pods_sharing_a_node_are_deleted_first():
     assert rank_for_deletion(pods)[0]["spec"]["nodeName"] == "m"
 
 
-def test_expectations_end_when_they_are_seen_or_expire(clock):
+def test_expectations_are_satisfied_when_observed_or_expired(clock):
     expectations = Expectations(clock)
     expectations.expect("k", 2, [])
     assert not expectations.satisfied("k")

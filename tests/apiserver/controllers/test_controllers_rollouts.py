@@ -28,12 +28,12 @@ class Rollout:
         self.api, self.client, self.clock, self.eventually = api, client, clock, eventually
 
     def pods(self, image: str | None = None) -> list[dict]:
-        """The pods that are not being deleted, of one image or all."""
+        """Returns the pods that are not being deleted, optionally only those of one image."""
         found = [pod for pod in self.api.all("pods") if not pod["metadata"].get("deletionTimestamp")]
         return [p for p in found if image is None or p["spec"]["containers"][0]["image"] == image]
 
     def sets(self) -> dict[int, int]:
-        """{revision: spec.replicas} of the ReplicaSets."""
+        """Returns spec.replicas of the ReplicaSets, by revision."""
         return {
             int(r["metadata"]["annotations"]["deployment.kubernetes.io/revision"]): r["spec"]["replicas"]
             for r in self.api.all("replicasets")
@@ -43,7 +43,7 @@ class Rollout:
         return self.api.one("deployments", "web").get("status", {})
 
     def condition(self, type: str) -> tuple[str, str]:
-        """(status, reason)"""
+        """Returns the condition's status and reason."""
         for condition in self.status().get("conditions", ()):
             if condition["type"] == type:
                 return condition["status"], condition["reason"]

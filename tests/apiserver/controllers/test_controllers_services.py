@@ -11,7 +11,7 @@ SLICES = "discovery.k8s.io/v1/endpointslices"
 
 @pytest.fixture
 async def world(world):
-    """With the node of the pods."""
+    """Adds the node of the pods to the `world` fixture."""
     await world.add_node("node-0")
     return world
 
@@ -23,11 +23,11 @@ async def add_service(world, **spec) -> None:
 
 
 async def slices(world) -> list[dict]:
-    """The EndpointSlices of the Service."""
+    """Returns the EndpointSlices of the Service."""
     return await world.all(SLICES, selector="kubernetes.io/service-name=web")
 
 
-async def test_endpoints_say_whom_they_should_serve(world):
+async def test_endpoints_have_traffic_distribution_hints(world):
     await world.run("endpointslice-controller")
     await world.client.create("nodes", {"metadata": {"name": "n", "labels": {"topology.kubernetes.io/zone": "a"}}})
     await world.add_pod("one", ip="10.128.0.2", nodeName="n")
@@ -42,7 +42,7 @@ async def test_endpoints_say_whom_they_should_serve(world):
 
 
 async def test_each_zone_gets_its_share_of_the_endpoints(world):
-    """With the annotation that trafficDistribution replaces."""
+    """The Service has the annotation that trafficDistribution supersedes."""
     await world.run("endpointslice-controller")
 
     async def add_zone(zone: str) -> None:
@@ -122,8 +122,9 @@ async def test_a_pod_of_a_missing_node_gets_no_traffic(world):
     await world.settle()
     (found,) = await slices(world)
     assert not found.get("endpoints")
-    text = "Error updating Endpoint Slices for Service default/web: skipping Pod one for Service default/web: Node late Not Found"
-    assert set(await world.events()) == {("FailedToUpdateEndpointSlices", text)}
+    reason = "skipping Pod one for Service default/web: Node late Not Found"
+    message = f"Error updating Endpoint Slices for Service default/web: {reason}"
+    assert set(await world.events()) == {("FailedToUpdateEndpointSlices", message)}
 
     await world.add_node("late")
     world.clock.advance(1000)
@@ -225,7 +226,7 @@ async def test_ports_are_resolved_and_unknown_names_left_out(world):
     ]
 
 
-async def test_slices_stay_when_those_of_other_ports_come_and_go(world):
+async def test_slices_stay_when_those_of_other_ports_are_added_and_removed(world):
     """Otherwise proxies would replace all their rules for pods that have not changed."""
     await world.run("endpointslice-controller")
     await add_service(world)
@@ -271,7 +272,7 @@ async def test_endpoints_are_grouped_by_port(world):
     assert found == {(8080,): 2, (81,): 3, (9090,): 1}
 
 
-async def test_endpoints_say_when_the_change_happened_that_they_show(world):
+async def test_endpoints_have_the_last_change_trigger_time(world):
     await world.run("endpointslice-controller", "endpoints-controller")
 
     async def times() -> set[str | None]:
@@ -303,7 +304,7 @@ async def test_a_deleted_slice_is_created_again(world):
 
 
 async def test_rejected_objects_are_created_later(api, client, run, eventually):
-    """Such as by a quota. Only a namespace that is being deleted rejects them for ever."""
+    """A quota may reject them, for example. Only a terminating namespace rejects them permanently."""
     run(
         "endpointslice-controller", "endpoints-controller", "serviceaccount-controller",
         "root-ca-certificate-publisher-controller",

@@ -47,7 +47,7 @@ async def roll_out(world, **status) -> None:
 
 
 async def has(world, **values) -> bool:
-    """Whether the status has these values."""
+    """Returns whether the status has these values."""
     status = (await world.one(SETS, "web")).get("status") or {}
     return values.items() <= status.items()
 
@@ -57,7 +57,7 @@ async def status_of(world) -> dict:
 
 
 def images(pods: dict) -> dict:
-    """{name: image}"""
+    """Returns the image of each pod, by pod name."""
     return {name: pod["spec"]["containers"][0]["image"] for name, pod in pods.items()}
 
 

@@ -37,7 +37,7 @@ async def create(binder: Any, *objects: Object) -> None:
 
 
 async def bindings(binder: Any) -> dict[str, str]:
-    """{claim: volume}; "" for a claim that is not bound."""
+    """Returns the PV of each PVC by name, or "" for an unbound PVC."""
     claims = await binder.all("persistentvolumeclaims")
     return {each["metadata"]["name"]: each["spec"].get("volumeName", "") for each in claims}
 

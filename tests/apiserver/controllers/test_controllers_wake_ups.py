@@ -46,7 +46,7 @@ async def test_an_adopted_pod_changes_what_a_pdb_expects(world):
 
 
 async def test_a_pod_that_another_controller_releases_is_adopted(world):
-    """Also if that controller is of a kind that nobody here watches."""
+    """This also holds if that controller's kind is not watched."""
     await world.run("replicaset-controller")
     other = await world.client.create("configmaps", named("other"))
     await world.add_pod("a", metadata=owned_by(other, controller=True))
@@ -73,7 +73,7 @@ async def test_a_replica_set_with_an_owner_that_does_not_control_it_is_adopted(w
     assert [each["uid"] for each in references if each.get("controller")] == [deployment["metadata"]["uid"]]
 
 
-async def test_a_quota_counts_what_was_allocated_and_forgets_pods_of_lost_nodes(world):
+async def test_a_quota_counts_what_was_allocated_and_drops_pods_of_lost_nodes(world):
     await world.run("resourcequota-controller")
     await world.client.create(QUOTAS, named("q", spec={"hard": {"requests.storage": "9Gi", "pods": "1"}}))
     await world.settle()

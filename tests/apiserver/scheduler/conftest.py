@@ -14,7 +14,7 @@ from apiserver.scheduler import Scheduler, SchedulerConfig
 
 @pytest.fixture
 async def run(client, clock) -> AsyncIterator[Callable[..., Scheduler]]:
-    """`run(plugins…)` or `run(config=…)` starts a scheduler, which ends with the test."""
+    """`run(plugins…)` or `run(config=…)` starts a scheduler, which stops at the end of the test."""
     tasks = []
 
     def start(*plugins: Any, config: SchedulerConfig | None = None) -> Scheduler:
@@ -41,10 +41,10 @@ def pod(name: str, cpu: str = "100m", **spec: Any) -> Object:
 
 
 def node_of(api, name: str) -> str:
-    """The node that the pod is bound to, or ""."""
+    """Returns the node that the pod is bound to, or ""."""
     return api.one("pods", name)["spec"].get("nodeName", "")
 
 
 def unscheduled_because(api, name: str) -> str:
-    """The message of the pod's condition PodScheduled, or ""."""
+    """Returns the message of the pod's condition PodScheduled, or ""."""
     return (find_condition(api.one("pods", name), "PodScheduled") or {}).get("message", "")

@@ -23,7 +23,7 @@ DEFAULTS = {"cpu": 100, "memory": 200 << 20}
 
 
 class Verdict(NamedTuple):
-    """best: the names of the nodes with the highest score. If the pod fits nowhere, there are none, and `reason` is set."""
+    """A decision. `best` names the nodes with the highest score. If the pod fits nowhere, `reason` is set instead."""
 
     best: list[str]
     reason: str = ""
@@ -31,7 +31,7 @@ class Verdict(NamedTuple):
 
 
 class Cluster(NamedTuple):
-    """pods: those that have a node."""
+    """The cluster's objects. `pods` holds the bound pods."""
 
     nodes: list[Object]
     pods: list[Object]
@@ -104,7 +104,7 @@ def _resources(pod: Object, node: Object, cluster: Cluster) -> list[str]:
 
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 DEFAULT_CONSTRAINTS = [{"topologyKey": HOSTNAME, "maxSkew": 3}, {"topologyKey": ZONE, "maxSkew": 5}]
-"""Apply to pods that have an owner but no constraints. They spread the pods of one owner."""
+"""The default constraints, for pods that have an owner but no constraints. They spread the pods of one owner."""
 
 
 def _constraints(pod: Object, when: str) -> list[Object]:
@@ -112,7 +112,7 @@ def _constraints(pod: Object, when: str) -> list[Object]:
 
 
 def _counts(pod: Object, constraint: Object, constraints: list[Object], node: Object) -> bool:
-    """Whether the constraint counts the pods on this node."""
+    """Returns whether the constraint counts the pods on this node."""
     if any(each["topologyKey"] not in _labels(node) for each in constraints):
         return False
     if constraint.get("nodeAffinityPolicy") != "Ignore" and _node_affinity(pod, node, Cluster([], [])):
@@ -154,13 +154,13 @@ def _terms(pod: Object, kind: str, strength: str) -> list[Object]:
 
 
 def _selects(owner: Object, term: Object, pod: Object) -> bool:
-    """Whether a term in the affinity of `owner` selects the pod."""
+    """Returns whether a term in the affinity of `owner` selects the pod."""
     names = term.get("namespaces") or [owner["metadata"]["namespace"]]
     return pod["metadata"]["namespace"] in names and label_selector_of(term["labelSelector"]).matches(_labels(pod))
 
 
 def _in_same_domain(key: str, node: Object, other: Object) -> bool:
-    """Whether two nodes have the same value of the label `key`."""
+    """Returns whether two nodes have the same value of the label `key`."""
     return key in _labels(node) and _labels(node)[key] == _labels(other).get(key)
 
 
@@ -190,7 +190,7 @@ UNRESOLVABLE = (
     "node(s) were unschedulable", "node(s) had untolerated", "node(s) didn't match Pod's node affinity",
     "node(s) didn't match pod affinity",
 )  # fmt: skip
-"""The beginnings of the reasons that preemption cannot resolve, because they do not depend on the pods of the node."""
+"""The prefixes of the reasons that preemption cannot resolve, because they do not depend on the node's pods."""
 FILTERS = (_unschedulable, _taints, _node_affinity, _ports, _resources, _spread_constraints, _pod_affinity)
 
 # Scores: each returns 0 to 100 for every node that fits ------------------------------------------------------------------
@@ -335,7 +335,7 @@ SCORES: list[tuple[int, Callable[[Object, list[Object], Cluster], list[int]]]] =
 
 
 def _reasons_against(pod: Object, node: Object, cluster: Cluster) -> list[str]:
-    """The reasons of the first filter that excludes the node."""
+    """Returns the reasons of the first filter that excludes the node."""
     return next((found for check in FILTERS if (found := check(pod, node, cluster))), [])
 
 
@@ -347,7 +347,7 @@ def _priority(pod: Object) -> int:
 
 
 def _victims(pod: Object, node: Object, cluster: Cluster) -> list[Object] | None:
-    """The pods to remove so that the pod fits, as few as possible, the most important first; None if no removal helps."""
+    """Returns the fewest victims that let the pod fit, the most important first, or None if no removal helps."""
     others = [other for other in cluster.pods_on(node) if _priority(other) < _priority(pod)]
     others.sort(key=_priority, reverse=True)
     removed = list(others)
@@ -367,7 +367,7 @@ def _victims(pod: Object, node: Object, cluster: Cluster) -> list[Object] | None
 
 
 def preempt(pod: Object, nodes: list[Object], pods: list[Object]) -> dict[str, list[str]]:
-    """{node: names of the victims} for the best nodes, for a pod that fits nowhere."""
+    """Returns the names of the victims on each of the best nodes, for a pod that fits nowhere."""
     cluster = Cluster(nodes, pods)
     found = {}
     for node in nodes:
@@ -385,7 +385,7 @@ def preempt(pod: Object, nodes: list[Object], pods: list[Object]) -> dict[str, l
 
 
 def decide(pod: Object, nodes: list[Object], pods: list[Object]) -> Verdict:
-    """Chooses the nodes for a pod. pods: those that have a node."""
+    """Chooses the nodes for a pod, given the bound `pods`."""
     if not nodes:
         return Verdict([], "no nodes available to schedule pods")
     cluster = Cluster(nodes, pods)

@@ -72,7 +72,7 @@ MESSAGES = {
     "permit-waits": "plugin Faulty: permit took more than",
     "prebind-returns-nothing": "plugin Faulty: pre_bind returned None, which is not a Status",
 }
-"""{pod: the beginning of the message in its status}"""
+"""The prefix of the message in each pod's status, by pod name."""
 
 
 async def test_a_faulty_plugin_delays_only_the_pods_it_fails_for(api, client, run, eventually, caplog, request):
@@ -83,7 +83,7 @@ async def test_a_faulty_plugin_delays_only_the_pods_it_fails_for(api, client, ru
     for name in (*MESSAGES, "good"):
         await client.create("pods", pod(name))
     await eventually(lambda: node_of(api, "good"))
-    for name, message in MESSAGES.items():  # on a busy machine, any call may exceed the limit once, and is then retried
+    for name, message in MESSAGES.items():  # on a busy host, any call may exceed the limit once, and is then retried
         await eventually(lambda name=name, message=message: unscheduled_because(api, name).startswith(message))
     reasons = {find_condition(api.one("pods", name), "PodScheduled")["reason"] for name in MESSAGES}
     assert reasons == {"SchedulerError"}

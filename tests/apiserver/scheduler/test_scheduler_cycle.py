@@ -42,7 +42,7 @@ def default_profile() -> SchedulingProfile:
 
 
 def schedule(profile: SchedulingProfile, pod: PodInfo, cache: Cache, choice: int = 0) -> ScheduleResult:
-    """choice: takes the place of the random number that selects one of several equally good nodes."""
+    """Runs one scheduling cycle. `choice` replaces the random number that breaks ties."""
     return SchedulingCycle(profile, cache, lambda count: choice % count).decide(pod)
 
 
@@ -273,7 +273,7 @@ def test_pods_of_two_deployments_with_equal_templates_share_the_results_of_plugi
     assert len(asked) == 3 + 3, "each node is asked about once, and again after each change"
 
 
-def test_the_first_pod_of_a_deployment_does_not_look_at_every_node():
+def test_the_first_pod_of_a_deployment_does_not_scan_every_node():
     cache = make_cache(*[f"n{number}" for number in range(200)])
     decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
     calls = []
@@ -287,7 +287,7 @@ def test_the_first_pod_of_a_deployment_does_not_look_at_every_node():
     assert calls[0] > 200 > calls[1]
 
 
-def test_what_is_known_about_the_nodes_for_a_deployment_is_dropped_when_it_is_outdated():
+def test_the_cached_candidates_of_a_deployment_are_dropped_when_outdated():
     cache = make_cache(*"abcdefghij")
     decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
     for number in range(100):

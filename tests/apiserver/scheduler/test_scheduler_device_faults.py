@@ -18,13 +18,13 @@ FAILURES = (StatusError(500, "InternalError", "broken"), StatusError(409, "Confl
 
 
 def used_devices(api) -> Counter[str]:
-    """How many claims each device is allocated to."""
+    """Returns the number of claims that each device is allocated to."""
     return Counter(
         device for claim in api.all("resourceclaims") for device in devices_of(api, claim["metadata"]["name"])
     )
 
 
-async def end(client: Client, pod: Object, claim: str, *, is_last: bool) -> None:
+async def delete_pod(client: Client, pod: Object, claim: str, *, is_last: bool) -> None:
     """Deletes a pod. The controller of resource claims, which does not run here, frees the claim after its last pod."""
     uid = pod["metadata"]["uid"]
     await client.delete("pods", pod["metadata"]["name"], "default", grace_period_s=0)
@@ -33,18 +33,18 @@ async def end(client: Client, pod: Object, claim: str, *, is_last: bool) -> None
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_no_device_is_allocated_twice_or_forgotten(api, client, run, clock, settle, seed):
-    dice, claims = Random(seed), {}  # the claim of each pod
+async def test_no_device_is_allocated_twice_or_leaked(api, client, run, clock, settle, seed):
+    rng, claims = Random(seed), {}  # the claim of each pod
     await add_class(client)
     for node in NODES:
         await add_gpus(client, node, *GPUS)
     run()
     for number in range(100):
-        names = [f"p{number}-{index}" for index in range(dice.randint(1, 3))]
-        action = dice.choice(["create", "share", "end", "end", "end", "end", "fail", "disconnect", "wait"])
+        names = [f"p{number}-{index}" for index in range(rng.randint(1, 3))]
+        action = rng.choice(["create", "share", "end", "end", "end", "end", "fail", "disconnect", "wait"])
         if action == "create":
             for name in names:
-                await add_claim(client, name, count=dice.randint(1, 2))
+                await add_claim(client, name, count=rng.randint(1, 2))
         shared = [claim for claim, users in Counter(claims.values()).items() if users == 1]
         if action == "create" or (action == "share" and shared):
             new = dict(zip(names, names if action == "create" else shared, strict=False))
@@ -52,14 +52,14 @@ async def test_no_device_is_allocated_twice_or_forgotten(api, client, run, clock
             claims |= new
         elif action == "end" and claims:
             name, claim = claims.popitem()
-            await end(client, api.one("pods", name), claim, is_last=claim not in claims.values())
+            await delete_pod(client, api.one("pods", name), claim, is_last=claim not in claims.values())
         elif action == "fail":
-            api.fail(dice.choice(["/binding", "PUT /apis/resource.k8s.io"]), dice.choice(FAILURES))
+            api.fail(rng.choice(["/binding", "PUT /apis/resource.k8s.io"]), rng.choice(FAILURES))
         elif action == "disconnect":
             api.hang_up()
         elif action == "wait":
-            clock.advance(dice.choice([0.1, 1, 10]))
-        for _ in range(dice.randrange(6)):
+            clock.advance(rng.choice([0.1, 1, 10]))
+        for _ in range(rng.randrange(6)):
             await asyncio.sleep(0)
         assert set(used_devices(api).values()) <= {1}
     for _ in range(40):

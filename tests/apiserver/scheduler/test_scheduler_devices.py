@@ -39,18 +39,18 @@ async def add_claim(client: Client, name: str, count: int = 1) -> None:
 
 
 def user(name: str, claim: str, **spec: Any) -> Object:
-    """A pod that uses a claim."""
+    """Builds a pod that uses a claim."""
     return pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": claim}], **spec)
 
 
 def devices_of(api, claim: str) -> list[str]:
-    """The devices allocated to a claim, as "pool/device"."""
+    """Returns the devices allocated to a claim, as "pool/device"."""
     allocation = (api.one("resourceclaims", claim).get("status") or {}).get("allocation") or {"devices": {}}
     return [f"{each['pool']}/{each['device']}" for each in allocation["devices"].get("results") or ()]
 
 
 async def report(client: Client, claim: str, device: str, **conditions: str) -> None:
-    """The driver reports conditions of a device of node a."""
+    """Reports conditions of a device of node a, as its driver would."""
     found = [
         {"type": name, "status": status, "reason": "Test", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}
         for name, status in conditions.items()
@@ -60,7 +60,7 @@ async def report(client: Client, claim: str, device: str, **conditions: str) -> 
 
 
 def configuration(**args: Any) -> Object:
-    """A scheduler configuration with arguments for DynamicResources."""
+    """Builds a scheduler configuration with arguments for DynamicResources."""
     profile = {"pluginConfig": [{"name": "DynamicResources", "args": args}]}
     return {"kind": "KubeSchedulerConfiguration", "profiles": [profile]}
 

@@ -15,7 +15,12 @@ GPU = "example.com/gpu"
 
 
 class Extender:
-    """responses: the response for each verb; without one, the status is 500. requests: the received requests of each verb."""
+    """A fake extender.
+
+    Attributes:
+        responses: The response for each verb. Without one, the status is 500.
+        requests: The received requests of each verb.
+    """
 
     def __init__(self) -> None:
         self.responses: dict[str, Any] = {}

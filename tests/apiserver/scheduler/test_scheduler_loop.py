@@ -40,7 +40,7 @@ class Reservations:
 
 
 def cached_pods(scheduler: Scheduler, node_name: str) -> list[str]:
-    """The names of the pods that are on a node according to the scheduler's cache."""
+    """Returns the names of the pods that are on a node according to the scheduler's cache."""
     return sorted(key.name for key in scheduler.cache.nodes[node_name].pods)
 
 
@@ -177,7 +177,7 @@ async def test_a_rejected_pod_is_unreserved(api, client, run, eventually, settle
 
 
 class Slow:
-    """Delays the binding of the pod "first" until `go` is set. pods: those that reached `pre_bind`."""
+    """Delays the binding of the pod "first" until `go` is set. `pods` lists the pods that reached `pre_bind`."""
 
     name = "Slow"
 

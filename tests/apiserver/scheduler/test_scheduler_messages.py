@@ -25,7 +25,7 @@ NO_VICTIMS = (
 
 
 def pod(name: str, node: str = "", port: int = 0, requests: dict[str, str] | None = None, **spec: Any) -> PodInfo:
-    """A pod with the label app=web."""
+    """Builds a pod with the label app=web."""
     ports = [{"containerPort": port, "hostPort": port}] if port else []
     containers = [{"name": "c", "ports": ports, "resources": {"requests": requests or {}}}]
     metadata = {"namespace": "d", "name": name, "uid": name, "labels": {"app": "web"}}

@@ -288,7 +288,7 @@ def _spread(when: str) -> dict[str, Any]:
 
 
 def results(plugin: Any, pod: PodInfo, *nodes: NodeInfo) -> tuple[dict[str, str], dict[str, int]]:
-    """({node: reason} for nodes that the plugin excludes, {node: score} for the others). The plugin must have `track`."""
+    """Returns the reasons for excluded nodes and the scores of the rest, by node. The plugin must have `track`."""
     tracker = plugin.track(
         pod, [term.topology_key for node in nodes for each in node.pods.values() for term in each.terms]
     )

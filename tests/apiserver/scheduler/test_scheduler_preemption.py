@@ -35,7 +35,7 @@ def budget(app: str, allowed: int) -> dict[str, Any]:
 
 
 def decide(incoming: PodInfo, *budgets: dict[str, Any], **nodes: list[PodInfo]) -> ScheduleResult:
-    """Decides for a cluster of nodes with 2 CPUs each. nodes: the pods on each node."""
+    """Decides for a cluster of nodes with 2 CPUs each. `nodes` holds the pods on each node."""
     cache = Cache()
     for name, pods in nodes.items():
         cache.set_node({"metadata": {"name": name}, "status": {"allocatable": {"cpu": "2", "pods": "10"}}})
@@ -47,7 +47,7 @@ def decide(incoming: PodInfo, *budgets: dict[str, Any], **nodes: list[PodInfo]) 
 
 
 def victims(decision: ScheduleResult) -> tuple[str | None, list[str]]:
-    """(node, names of the pods to remove)"""
+    """Returns the nominated node and the names of the victims."""
     return decision.nomination.node_name, [victim.key.name for victim in decision.nomination.victims]
 
 

@@ -19,7 +19,7 @@ def make_pod(name: str, *, priority: int = 0, node: str = "", gates: bool = Fals
 
 
 def key(name: str) -> PodKey:
-    """The key of `make_pod(name)`."""
+    """Returns the key of `make_pod(name)`."""
     return PodKey("d", name, name)
 
 
@@ -30,7 +30,7 @@ def make_queue(clock: ManualClock) -> SchedulingQueue:
 
 
 def pop_all(queue: SchedulingQueue) -> list[str]:
-    """The names of all pods that are ready, in the order of the queue."""
+    """Pops all pods that are ready, and returns their names in queue order."""
     popped = []
     while (queued := queue.pop()) is not None:
         popped.append(queued.info.key.name)
@@ -106,8 +106,8 @@ def test_an_unschedulable_pod_is_retried_after_five_minutes():
     assert pop_all(queue) == ["a"]
 
 
-def test_a_pod_is_ready_when_the_queue_has_said():
-    """Otherwise the scheduler would ask again and again, and time would stand still in a cluster with `time="manual"`."""
+def test_a_pod_is_ready_at_its_due_time():
+    """Otherwise the scheduler would busy-loop, and time would stand still in a cluster with `time="manual"`."""
     for number in range(100):
         clock = ManualClock()
         clock.advance(number * 7.7)

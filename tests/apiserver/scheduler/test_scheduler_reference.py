@@ -20,12 +20,12 @@ Object = dict[str, Any]
 
 
 def optional(field: str, *values: Any) -> st.SearchStrategy[Object]:
-    """{field: one of the values}, but {} in three of four cases, so that most pods fit on most nodes."""
+    """Generates {field: one of the values}, but {} in three of four cases, so that most pods fit on most nodes."""
     return st.sampled_from([{}] * 3 * len(values) + [{field: value} for value in values])
 
 
-def merge(*parts: st.SearchStrategy[Object]) -> st.SearchStrategy[Object]:
-    return st.tuples(*parts).map(lambda found: {key: value for part in found for key, value in part.items()})
+def merge(*strategies: st.SearchStrategy[Object]) -> st.SearchStrategy[Object]:
+    return st.tuples(*strategies).map(lambda found: {key: value for fields in found for key, value in fields.items()})
 
 
 ZONE_A = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["a"]}]}

@@ -61,7 +61,7 @@ def test_again_also_places_pods_that_have_a_node():
 
 @pytest.fixture
 def dump(tmp_path: Path) -> str:
-    """The path of a file with the output of `kubectl get nodes,pods -o yaml`."""
+    """Returns the path of a file with the output of `kubectl get nodes,pods -o yaml`."""
     file = tmp_path / "dump.yaml"
     file.write_text(yaml.safe_dump({"kind": "List", "items": [node("n", "2"), pod("a"), pod("b", "3")]}))
     return str(file)

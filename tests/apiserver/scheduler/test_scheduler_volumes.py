@@ -19,7 +19,7 @@ ZONE = "topology.kubernetes.io/zone"
 NOT_HELPFUL = (
     "no new claims to deallocate, preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
 )
-NOT_TRIED = "not found"  # kube-scheduler says this if a pod is rejected before its devices are looked at
+NOT_TRIED = "not found"  # kube-scheduler's message if a pod is rejected before its devices are checked
 NO_VICTIMS = (
     "no new claims to deallocate, preemption: 0/2 nodes are available: 2 No preemption victims found for incoming pod."
 )
@@ -42,7 +42,7 @@ def claim(volume: str = "", **metadata: Any) -> Object:
 
 
 def volume(name: str, labels: dict[str, str] | None = None, **spec: Any) -> Object:
-    """A volume, which is bound if `spec` has a claimRef."""
+    """Builds a PV, which is bound if `spec` has a claimRef."""
     spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "disks", **spec}
     status = {"phase": "Bound" if "claimRef" in spec else "Available"}
     return {"kind": "PersistentVolume", "metadata": {"name": name, "labels": labels}, "spec": spec, "status": status}
@@ -64,7 +64,7 @@ def csi_driver(**spec: Any) -> Object:
 
 
 def capacity(zone: str = "b", **fields: Any) -> Object:
-    """The free capacity for the class "disks" in a zone."""
+    """Builds the CSIStorageCapacity for the class "disks" in a zone."""
     named = {"apiVersion": "storage.k8s.io/v1", "kind": "CSIStorageCapacity"}
     labels = {"matchLabels": {ZONE: zone}}
     metadata = {"namespace": "d", "name": f"in-{zone}"}
@@ -79,7 +79,7 @@ def pod(name: str, *claims: str, priority: int = 0) -> PodInfo:
 
 
 def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> ScheduleResult:
-    """Decides for a cluster of two nodes: n in zone a, and m in zone b. existing: a pod on each node."""
+    """Decides for a cluster of two nodes: n in zone a, and m in zone b. `existing` holds a pod for each node."""
     cache = Cache()
     for name, zone in (("n", "a"), ("m", "b")):
         labels = {"kubernetes.io/hostname": name, ZONE: zone}
@@ -173,8 +173,8 @@ def test_new_volumes_need_reported_capacity(objects: list[Object], nodes: str):
     }
     assert found == set(nodes)
     if not nodes:
-        text = f"0/2 nodes are available: 2 node(s) did not have enough free storage. {NOT_HELPFUL}"
-        assert decide(pod("p", "data"), *objects).reason == text
+        message = f"0/2 nodes are available: 2 node(s) did not have enough free storage. {NOT_HELPFUL}"
+        assert decide(pod("p", "data"), *objects).reason == message
 
 
 def test_two_claims_cannot_share_a_volume():
@@ -188,8 +188,8 @@ def test_two_claims_cannot_share_a_volume():
 def test_a_read_write_once_pod_claim_is_used_by_one_pod_at_a_time():
     exclusive = [claim("v", spec={"accessModes": ["ReadWriteOncePod"]}), volume("v", claimRef={})]
     user = pod("user", "data")
-    text = "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
-    assert decide(pod("p", "data"), *exclusive, m=user).reason == f"0/2 nodes are available: 2 {text}. {NO_VICTIMS}"
+    message = "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
+    assert decide(pod("p", "data"), *exclusive, m=user).reason == f"0/2 nodes are available: 2 {message}. {NO_VICTIMS}"
     assert decide(pod("p", "data", priority=1), *exclusive, m=user).nomination.node_name == "m"
 
 

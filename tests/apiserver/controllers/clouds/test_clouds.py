@@ -24,7 +24,7 @@ __all__ = ["world"]
 
 
 class ListCloud:
-    """A cloud provider that keeps its resources in memory. trouble: the error that load balancers raise."""
+    """A cloud provider that keeps its resources in memory. `trouble` is the error that load balancers raise."""
 
     has_routes = True
 
@@ -96,8 +96,8 @@ async def test_a_node_follows_the_state_of_its_instance(world, cloud):
     world.clock.advance(5)
     await world.settle()
     assert await world.all("nodes", None) == []
-    text = "Deleting node a because it does not exist in the cloud provider"
-    assert ("DeletingNode", text) in await world.events()
+    message = "Deleting node a because it does not exist in the cloud provider"
+    assert ("DeletingNode", message) in await world.events()
 
 
 async def test_each_node_has_a_route_and_others_are_deleted(world, cloud):
@@ -113,8 +113,8 @@ async def test_a_service_of_type_load_balancer_has_a_load_balancer(world, cloud)
     spec = {"type": "LoadBalancer", "ports": [{"port": 80}], "selector": {"app": "web"}}
     await world.client.create("services", {"metadata": {"name": "web", "namespace": "default"}, "spec": spec})
     await world.settle()
-    text = "Error syncing load balancer: failed to ensure load balancer: no address is left"
-    assert ("SyncLoadBalancerFailed", text) in await world.events()
+    message = "Error syncing load balancer: failed to ensure load balancer: no address is left"
+    assert ("SyncLoadBalancerFailed", message) in await world.events()
     cloud.trouble = ""
     await world.client.create("nodes", node("a"))
     world.clock.advance(5)

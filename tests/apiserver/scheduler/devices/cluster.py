@@ -24,7 +24,7 @@ class Node(NamedTuple):
 
 
 def device(name: str, attributes: dict[str, Any] | None = None, memory: str = "", **fields: Any) -> Object:
-    """attributes: {"model": "a100"}. memory: its only capacity."""
+    """Builds a device with `attributes` such as {"model": "a100"}, and `memory` as its only capacity."""
     types = {str: "string", int: "int", bool: "bool"}
     typed = {name: {types[type(value)]: value} for name, value in (attributes or {}).items()}
     capacity = {"capacity": {"memory": {"value": memory}}} if memory else {}
@@ -32,7 +32,10 @@ def device(name: str, attributes: dict[str, Any] | None = None, memory: str = ""
 
 
 def pool(*devices: Object | str, name: str = "a", node: str = "a", **fields: Any) -> Object:
-    """A ResourceSlice. devices: objects or names. fields: of its spec, or of its `pool`. node: "" if a field selects nodes."""
+    """Builds a ResourceSlice from devices or their names.
+
+    `fields` belong to its spec or its `pool`. `node` is "" if a field selects the nodes.
+    """
     about = {"name": name, "generation": 1, "resourceSliceCount": 1}
     about |= {field: fields.pop(field) for field in tuple(fields) if field in about}
     spec = {"driver": fields.pop("driver", DRIVER), "pool": about, **({"nodeName": node} if node else {}), **fields}
@@ -50,14 +53,14 @@ def device_class(name: str, *expressions: str, **spec: Any) -> Object:
 
 
 def request(name: str = "r", number: int = 1, *expressions: str, **fields: Any) -> Object:
-    """A request for some devices of the class "gpu". number: 0 for all."""
+    """Builds a request for `number` devices of the class "gpu", or for all if it is 0."""
     size = {"allocationMode": "ExactCount", "count": number} if number else {"allocationMode": "All"}
-    part = {"deviceClassName": "gpu", "selectors": selectors(*expressions), **size, **fields}
-    return {"name": name, "exactly": part}
+    exactly = {"deviceClassName": "gpu", "selectors": selectors(*expressions), **size, **fields}
+    return {"name": name, "exactly": exactly}
 
 
 def first_of(name: str, *alternatives: Object) -> Object:
-    """A request with alternatives. alternatives: requests."""
+    """Builds a firstAvailable request, whose alternatives are given as requests."""
     return {"name": name, "firstAvailable": [{"name": each["name"], **each["exactly"]} for each in alternatives]}
 
 
@@ -71,7 +74,7 @@ def claim(*requests: Object, **devices: Any) -> Object:
 
 
 class Cluster:
-    """slices, classes: ResourceSlices and DeviceClasses. There is always a class "gpu" for the devices of DRIVER."""
+    """A cluster of ResourceSlices and DeviceClasses. There is always a class "gpu" for the devices of DRIVER."""
 
     def __init__(self, *slices: Object, classes: tuple[Object, ...] = ()) -> None:
         self.inventory = DeviceInventory()

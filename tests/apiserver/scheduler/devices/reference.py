@@ -15,12 +15,12 @@ from apiserver.objects.placement import device_selector, device_taints, term_mat
 Object = dict[str, Any]
 
 
-class WrongError(Exception):
-    """A claim or a pool is wrong, so that no node is tried any more."""
+class InvalidInputError(Exception):
+    """A claim or a pool is invalid, so no further node is tried."""
 
 
 class Device(NamedTuple):
-    """pool: all slices of its pool."""
+    """A device. `pool` holds all slices of its pool."""
 
     slice: Object
     body: Object
@@ -33,7 +33,7 @@ class Device(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """request: the alternative, with the name "request/alternative"."""
+    """A chosen device. `request` is the alternative, with the name "request/alternative"."""
 
     claim: int
     request: Object
@@ -41,7 +41,7 @@ class Choice(NamedTuple):
 
 
 class Cluster(NamedTuple):
-    """claims: those with an allocation."""
+    """The cluster's objects. `claims` holds the allocated claims."""
 
     slices: list[Object]
     rules: list[Object]
@@ -58,12 +58,12 @@ class Cluster(NamedTuple):
 # Which devices a node reaches ---------------------------------------------------------------------------------------------
 
 
-def _selects(part: Object, name: str, labels: dict[str, str]) -> bool:
-    if part.get("perDeviceNodeSelection"):
-        return any(_selects(device, name, labels) for device in part["devices"])
-    terms = part.get("nodeSelector", {}).get("nodeSelectorTerms", ())
+def _selects(spec: Object, name: str, labels: dict[str, str]) -> bool:
+    if spec.get("perDeviceNodeSelection"):
+        return any(_selects(device, name, labels) for device in spec["devices"])
+    terms = spec.get("nodeSelector", {}).get("nodeSelectorTerms", ())
     return (
-        part.get("nodeName") == name or bool(part.get("allNodes")) or any(term_matches(t, name, labels) for t in terms)
+        spec.get("nodeName") == name or bool(spec.get("allNodes")) or any(term_matches(t, name, labels) for t in terms)
     )
 
 
@@ -76,7 +76,7 @@ def _names(slices: list[Object], field: str) -> list[str]:
 
 
 def _is_valid(near: list[Object], every: list[Object]) -> bool:
-    """Names are unique, and devices consume counters that exist."""
+    """Returns whether names are unique, and devices consume only counters that exist."""
     names, sets = _names(near, "devices"), _names(every, "sharedCounters")
     counters = {(name, counter) for name, counter, _ in _counters(every)}
     used = [
@@ -97,7 +97,7 @@ def _counters(slices: list[Object]) -> Iterator[tuple[str, str, Decimal]]:
 
 
 class Reach(NamedTuple):
-    """What a node reaches. missing: whether slices of a pool are missing. invalid: whether a pool is invalid."""
+    """The devices that a node reaches, and whether a pool is incomplete (`missing`) or `invalid`."""
 
     devices: list[Device]
     missing: bool
@@ -142,7 +142,7 @@ def reach(cluster: Cluster, name: str, labels: dict[str, str]) -> Reach:
 
 
 def consumption(request: Object, device: Device) -> dict[str, Decimal] | None:
-    """How much the request uses of each capacity; None if the device does not suit."""
+    """Returns how much the request uses of each capacity, or None if the device does not match."""
     requests = request.get("capacity", {}).get("requests", {})
     capacities = device.body.get("capacity", {})
     if not requests.keys() <= capacities.keys():
@@ -178,7 +178,7 @@ def suits(cluster: Cluster, request: Object, device: Device) -> bool:
             if not device_selector(selector["cel"]["expression"]).matches(device.id[0], device.body):
                 return False
         except ValueError as error:
-            raise WrongError from error
+            raise InvalidInputError from error
     return consumption(request, device) is not None
 
 
@@ -192,7 +192,7 @@ def is_tolerated(cluster: Cluster, request: Object, device: Device) -> bool:
 
 
 def is_taken(cluster: Cluster, choice: Choice, others: list[Choice]) -> bool:
-    """Whether another claim has the whole device."""
+    """Returns whether another claim holds the whole device."""
     if choice.request.get("adminAccess"):
         mine = [other for other in others if other.claim == choice.claim and other.device.id == choice.device.id]
         return bool(mine) and not choice.device.body.get("allowMultipleAllocations")
@@ -202,7 +202,7 @@ def is_taken(cluster: Cluster, choice: Choice, others: list[Choice]) -> bool:
 
 
 def has_counters(cluster: Cluster, choices: list[Choice]) -> bool:
-    """Whether there are enough counters for the last device, besides all others that are in use."""
+    """Returns whether there are enough counters for the last device, besides all others that are in use."""
     device = choices[-1].device
     chosen = [choice.device for choice in choices[:-1]]
     allocated = {(each["driver"], each["pool"], each["device"]) for each in cluster.results()}
@@ -226,7 +226,7 @@ def has_counters(cluster: Cluster, choices: list[Choice]) -> bool:
 
 
 def has_capacity(cluster: Cluster, choices: list[Choice]) -> bool:
-    """Whether the capacity of the last device is enough for all that share it."""
+    """Returns whether the capacity of the last device is enough for all claims that share it."""
     device = choices[-1].device
     for name, capacity in device.body.get("capacity", {}).items():
         total = sum(
@@ -265,7 +265,7 @@ class Search(NamedTuple):
     devices: list[Device]
 
     def serve(self, requests: list[tuple[int, Object]], chosen: list[Choice]) -> list[Choice] | None:
-        """The first choices for all requests, or None."""
+        """Returns the first solution for all requests, or None."""
         if not requests:
             return chosen
         (claim, request), *later = requests
@@ -313,7 +313,7 @@ class Search(NamedTuple):
                 return None
             chosen = [*chosen, choice]
             if not keeps_constraints(self.claims, chosen):
-                raise WrongError
+                raise InvalidInputError
             if not has_capacity(self.cluster, chosen):
                 return None
         return self.serve(later, chosen) if wanted else None
@@ -330,14 +330,14 @@ def alternatives_of(request: Object) -> list[Object]:
 
 
 def allocate(cluster: Cluster, claims: list[Object], name: str, labels: dict[str, str]) -> list[Choice] | str:
-    """The chosen devices on one node, or the reason why there are none. Raises WrongError."""
+    """Returns the chosen devices on one node, or the reason why there are none. Raises InvalidInputError."""
     found = reach(cluster, name, labels)
     requests = [(claim, each) for claim, body in enumerate(claims) for each in body["spec"]["devices"]["requests"]]
     for _, request in requests:
         for alternative in alternatives_of(request):
             if alternative["allocationMode"] == "All":
                 if found.missing or found.invalid:
-                    raise WrongError
+                    raise InvalidInputError
                 for device in found.devices:
                     suits(cluster, alternative, device)
     choices = Search(cluster, claims, found.devices).serve(requests, [])

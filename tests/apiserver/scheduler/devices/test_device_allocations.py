@@ -1,4 +1,4 @@
-"""What `status.allocation` says besides the devices: where they can be used, and how they are configured."""
+"""The node selector and the device configuration in `status.allocation`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def config(name: str, **fields: Any) -> Object:
 
 
 def configs_of(allocation: Object) -> list[tuple[str, str, list[str] | None]]:
-    """The source, the name and the requests of each configuration."""
+    """Returns the source, the name and the requests of each configuration."""
     found = allocation["devices"].get("config", [])
     return [(each["source"], each["opaque"]["parameters"]["name"], each.get("requests")) for each in found]
 
@@ -30,8 +30,8 @@ def rule(key: str, *values: str) -> Object:
     return {"key": key, "operator": "In", "values": list(values)}
 
 
-def selector(**parts: list[Object]) -> Object:
-    return {"nodeSelectorTerms": [parts]}
+def selector(**term: list[Object]) -> Object:
+    return {"nodeSelectorTerms": [term]}
 
 
 HERE = selector(matchFields=[rule("metadata.name", "a")])

@@ -13,7 +13,7 @@ REJECTED = "cannot allocate all claims"
 
 
 def slice_of(number: int, *devices: Object | str, **fields: Any) -> Object:
-    """One of several slices of the pool "a"."""
+    """Builds one of several slices of the pool "a"."""
     made = pool(*devices, **fields)
     return {**made, "metadata": {"name": f"slice-{number}"}}
 
@@ -72,8 +72,8 @@ def test_devices_that_a_newer_generation_moved_to_another_node_are_gone():
 def test_nothing_is_allocated_from_a_pool_whose_slices_are_missing():
     cluster = Cluster(slice_of(1, "a", resourceSliceCount=2))
     assert cluster.names(claim(request())) == REJECTED
-    text = "^claim default/c, request r: asks for all devices, but resource pool gpu.example.com/a is currently being updated$"
-    with pytest.raises(DeviceAllocationError, match=text):
+    pattern = "^claim default/c, request r: asks for all devices, but resource pool gpu.example.com/a is currently being updated$"
+    with pytest.raises(DeviceAllocationError, match=pattern):
         cluster.find(claim(request("r", 0)))
     cluster.inventory.set_slice(slice_of(2, "b", resourceSliceCount=2, node="b"))
     assert cluster.names(claim(request("r", 0))) == ["a"]

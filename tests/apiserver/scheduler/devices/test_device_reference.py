@@ -34,12 +34,12 @@ TAINT = {"key": "broken", "effect": "NoExecute"}
 
 
 def rarely(field: str, *values: Any, often: int = 3) -> st.SearchStrategy[Object]:
-    """{field: one of the values}, but {} in most cases, so that most claims fit."""
+    """Generates {field: one of the values}, but {} in most cases, so that most claims fit."""
     return st.sampled_from([{}] * often * len(values) + [{field: value} for value in values])
 
 
-def merge(*parts: st.SearchStrategy[Object]) -> st.SearchStrategy[Object]:
-    return st.tuples(*parts).map(lambda found: {key: value for part in found for key, value in part.items()})
+def merge(*strategies: st.SearchStrategy[Object]) -> st.SearchStrategy[Object]:
+    return st.tuples(*strategies).map(lambda found: {key: value for fields in found for key, value in fields.items()})
 
 
 # ---- slices ----
@@ -73,7 +73,7 @@ PLACES = [{"nodeName": "a"}, {"nodeName": "b"}, {"allNodes": True}, {"nodeSelect
 
 
 def devices(*, names: str, counters: bool, places: bool) -> st.SearchStrategy[list[Object]]:
-    parts = [
+    strategies = [
         ATTRIBUTES.map(lambda found: {"attributes": found}),
         SHARING,
         rarely("taints", [TAINT], [{"key": "slow", "effect": "None"}], often=5),
@@ -81,14 +81,14 @@ def devices(*, names: str, counters: bool, places: bool) -> st.SearchStrategy[li
         st.sampled_from([{"consumesCounters": each} for each in CONSUMED] if counters else [{}]),
         st.sampled_from(PLACES if places else [{}]),
     ]
-    return st.lists(merge(*parts), min_size=len(names) - 1, max_size=len(names)).map(
+    return st.lists(merge(*strategies), min_size=len(names) - 1, max_size=len(names)).map(
         lambda found: [{"name": name, **each} for name, each in zip(names, found, strict=False)]
     )
 
 
 @st.composite
 def pools(draw: st.DrawFn, name: str) -> list[Object]:
-    """The slices of a pool. Some pools are not complete, or invalid, or about to be replaced."""
+    """Generates the slices of a pool. Some pools are incomplete, invalid, or about to be replaced."""
     counters, generation = draw(st.booleans()), draw(st.integers(1, 2))
     specs = []
     for names in draw(st.sampled_from([("abcd",), ("ab", "cd")] * 6 + [("ab", "bc")])):
@@ -191,7 +191,7 @@ class Comparison:
         return f"share-{self.shares}"
 
     def allocate(self, node: str, wanted: list[tuple[list[Object], list[Object]]]) -> None:
-        """Lets both look for devices on each node, compares what they find, and allocates on `node`."""
+        """Runs both allocators on each node, compares their results, and allocates on `node`."""
         claims = [claim(*requests, constraints=constraints) for requests, constraints in wanted]
         found = {name: self.compare(claims, name) for name in self.labels}[node]
         for each, allocation in zip(claims, found or (), strict=False):
@@ -204,7 +204,7 @@ class Comparison:
         cluster = reference.Cluster(list(self.slices.values()), list(self.rules.values()), classes, self.claims)
         try:
             expected = reference.allocate(cluster, claims, node, labels)
-        except reference.WrongError:
+        except reference.InvalidInputError:
             expected = "error"
         try:
             found = allocate(DeviceNeeds(claims, self.inventory), Node(node, labels), self.inventory, self.in_use)

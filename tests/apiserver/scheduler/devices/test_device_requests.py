@@ -186,7 +186,7 @@ def test_a_claim_gets_at_most_32_devices():
     assert len(Cluster(slices).names(claim(many, request("s")))) == 32
 
 
-def test_a_search_without_end_is_given_up():
+def test_a_search_is_aborted_at_its_step_limit():
     """Each of 4 groups has 32 devices in 11 racks, and each claim needs devices in 12 racks."""
     devices = [device(f"d{n}", {"numa": n % 4, "rack": n % 4 * 11 + n // 4 % 11}) for n in range(128)]
     rules = [{"matchAttribute": NUMA}, {"distinctAttribute": "gpu.example.com/rack"}]

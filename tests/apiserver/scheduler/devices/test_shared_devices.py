@@ -13,13 +13,13 @@ REJECTED = "cannot allocate all claims"
 
 
 def partition(name: str, size: str, **fields: Any) -> Object:
-    """A part of a GPU with 80Gi."""
+    """Builds a partition of a GPU with 80Gi."""
     used = {"counterSet": "gpu-0", "counters": {"memory": {"value": size}}}
     return device(name, consumesCounters=[used], **fields)
 
 
 def partitions(*devices: Object, counters_on: str = "a") -> list[Object]:
-    """A pool with a slice for devices and one for their counters."""
+    """Builds a pool with a slice for devices and one for their counters."""
     counters = [{"name": "gpu-0", "counters": {"memory": {"value": "80Gi"}}}]
     second = pool(node=counters_on, resourceSliceCount=2, sharedCounters=counters)
     return [pool(*devices, resourceSliceCount=2), {**second, "metadata": {"name": "counters"}}]
@@ -30,13 +30,13 @@ def wants(memory: str, **fields: Any) -> Object:
 
 
 def consumed(cluster: Cluster, wanted: Object) -> str:
-    """How much memory the claim consumes, or why it does not fit."""
+    """Returns how much memory the claim consumes, or why it does not fit."""
     found = cluster.allocate(wanted)
     return found if isinstance(found, str) else found[0]["devices"]["results"][0]["consumedCapacity"]["memory"]
 
 
 def shared(memory: str, **policy: Any) -> Object:
-    """A slice with one device that several claims may use."""
+    """Builds a slice with one device that several claims may use."""
     capacity = {"value": memory, **({"requestPolicy": policy} if policy else {})}
     return pool(device("gpu", allowMultipleAllocations=True, capacity={"memory": capacity}))
 
@@ -102,9 +102,9 @@ def test_claims_share_a_device_until_its_capacity_is_consumed():
 
 
 def test_requests_of_one_pod_share_a_device_too():
-    parts = [request(name, capacity={"requests": {"memory": "40Gi"}}) for name in "abc"]
-    assert Cluster(shared("80Gi")).names(claim(*parts)) == REJECTED
-    assert Cluster(shared("80Gi")).names(claim(*parts[:2])) == ["gpu", "gpu"]
+    requests = [request(name, capacity={"requests": {"memory": "40Gi"}}) for name in "abc"]
+    assert Cluster(shared("80Gi")).names(claim(*requests)) == REJECTED
+    assert Cluster(shared("80Gi")).names(claim(*requests[:2])) == ["gpu", "gpu"]
 
 
 def test_a_device_without_the_requested_capacity_does_not_fit():
@@ -139,6 +139,6 @@ def test_the_policy_of_a_capacity_rounds_requests_up(policy: Object, asked: str 
 
 def test_an_amount_that_the_policy_cannot_represent_is_an_error():
     cluster = Cluster(shared("80Gi", default="1", validRange=FRACTIONS))
-    text = "^claim default/c, request r: checking capacity for device gpu.example.com/a/gpu: .* not a representable milli value$"
-    with pytest.raises(DeviceAllocationError, match=text):
+    error = "^claim default/c, request r: checking capacity for device gpu.example.com/a/gpu: .* not a representable milli value$"
+    with pytest.raises(DeviceAllocationError, match=error):
         cluster.find(wants("250500u"))

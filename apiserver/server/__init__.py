@@ -1,4 +1,4 @@
-"""The Kubernetes API server (upstream: kube-apiserver). It imports none of its clients.
+"""The Kubernetes API server. It imports none of its clients.
 
 A request passes through these packages from top to bottom:
 
@@ -9,6 +9,8 @@ storage         the objects in the store, and the watch cache
 assembly        wires these together into an `ApiServer`
 
 Modules are imported on first use.
+
+Upstream: cmd/kube-apiserver and apiserver/pkg/server.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""Admission control: plugins that mutate or deny objects before they are stored. Upstream: plugin/pkg/admission.
+"""Admission control: plugins that mutate or deny objects before they are stored.
 
 `PLUGINS` are in kube-apiserver's order. The server adds the plugins that need more than the object: webhooks, policies,
 and the plugins of `certificates`, `devices`, `node_credentials` and `roles`, which need its authorizer. It also adds
-IGNORED_OBJECTS if this project runs the nodes.
+IGNORED_OBJECTS if kvcluster runs the nodes.
+
+Upstream: plugin/pkg/admission.
 """
 
 from collections.abc import Iterable

@@ -7,6 +7,7 @@
 A change of a PodCertificateRequest's status needs `sign`, too, and a ClusterTrustBundle of a signer needs `attest`.
 
 Requests to the signer kube-apiserver-client must not contain the group system:masters. Missing condition timestamps are set.
+
 Upstream: plugin/pkg/admission/certificates.
 """
 
@@ -41,23 +42,27 @@ def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
 
     async def check_pod_status(attributes: Attributes) -> None:
         signer, user = signer_of(attributes.old), attributes.options.user
-        if attributes.obj.get("status") == (attributes.old or {}).get("status") or may(user, "sign", signer):
+        if attributes.obj.get("status") == (attributes.old or {}).get("status") or is_authorized(user, "sign", signer):
             return
-        why = f'User "{user.name}" is not permitted to "sign" for signer "{signer}"'
-        resource, causes = attributes.resource, [forbidden("spec.signerName", why)]
+        message = f'User "{user.name}" is not permitted to "sign" for signer "{signer}"'
+        resource, causes = attributes.resource, [forbidden("spec.signerName", message)]
         raise invalid(resource.group, resource.kind, attributes.name, causes)
 
     async def check_bundle(attributes: Attributes) -> None:
         signer = signer_of(attributes.obj)
-        if signer and not _changes_only_owners(attributes) and not may(attributes.options.user, "attest", signer):
+        if (
+            signer
+            and not _changes_only_owners(attributes)
+            and not is_authorized(attributes.options.user, "attest", signer)
+        ):
             raise reject(attributes, f'user not permitted to attest for signerName "{signer}"')
 
     def check(attributes: Attributes, verb: str) -> None:
         signer = signer_of(attributes.old)
-        if not may(attributes.options.user, verb, signer):
+        if not is_authorized(attributes.options.user, verb, signer):
             raise reject(attributes, f'user not permitted to {verb} requests with signerName "{signer}"')
 
-    def may(user: User, verb: str, signer: str) -> bool:
+    def is_authorized(user: User, verb: str, signer: str) -> bool:
         domain = signer.partition("/")[0] + "/*"
         requests = (
             AuthorizationRequest(user, verb, GROUP, "signers", name=name, version="*") for name in (signer, domain)
@@ -67,8 +72,8 @@ def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
     return Plugin(
         "Certificates",
         mutate=(
-            PluginStep(_name_requester, (CREATE,), (REQUESTS,)),
-            PluginStep(_fill_times, (UPDATE,), (APPROVAL, STATUS)),
+            PluginStep(_set_requester, (CREATE,), (REQUESTS,)),
+            PluginStep(_set_condition_times, (UPDATE,), (APPROVAL, STATUS)),
         ),
         validate=(
             PluginStep(_check_subject, (CREATE,), (REQUESTS,)),
@@ -85,16 +90,16 @@ def signer_of(obj: Object | None) -> str:
 
 
 def _changes_only_owners(attributes: Attributes) -> bool:
-    """Whether an update changes only ownerReferences and finalizers, as the garbage collector does."""
+    """Returns whether an update changes only ownerReferences and finalizers, as the garbage collector does."""
 
-    def rest(obj: Object) -> Object:
+    def without_gc_fields(obj: Object) -> Object:
         ignored = ("ownerReferences", "finalizers", "managedFields", "resourceVersion")
         return {**obj, "metadata": {key: value for key, value in obj["metadata"].items() if key not in ignored}}
 
-    return attributes.old is not None and rest(attributes.obj) == rest(attributes.old)
+    return attributes.old is not None and without_gc_fields(attributes.obj) == without_gc_fields(attributes.old)
 
 
-async def _name_requester(attributes: Attributes) -> None:
+async def _set_requester(attributes: Attributes) -> None:
     spec, user = attributes.obj.setdefault("spec", {}), attributes.options.user
     for field in ("username", "uid", "groups", "extra"):
         spec.pop(field, None)
@@ -123,7 +128,7 @@ def _conditions(request: Object) -> list[Object]:
     return (request.get("status") or {}).get("conditions") or []
 
 
-async def _fill_times(attributes: Attributes) -> None:
+async def _set_condition_times(attributes: Attributes) -> None:
     now = format_time(attributes.objects.clock.now_s())
     before = {(each.get("type"), each.get("status")): each for each in _conditions(attributes.old or {})}
     for condition in _conditions(attributes.obj):

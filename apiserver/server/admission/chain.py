@@ -4,8 +4,9 @@
     validate    checks the object after it has passed validation
     account     returns other objects that change with this one, such as quotas; all are stored in one transaction
 
-Each step may deny the request by raising StatusError. A deletion can only be denied, not mutated. Upstream:
-apiserver/pkg/admission.
+Each step may deny the request by raising StatusError. A deletion can only be denied, not mutated.
+
+Upstream: apiserver/pkg/admission.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ CONNECT = "CONNECT"
 
 
 class ObjectLister(Protocol):
-    """Reads the server's other objects; registry.ServedResources implements it. `resource_name` is a
-    Resource.full_name.
+    """Read access to the server's other objects, implemented by registry.ServedResources.
+
+    `resource_name` is a `Resource.full_name`.
     """
 
     clock: Clock
@@ -50,18 +52,19 @@ class ObjectLister(Protocol):
 class Attributes:
     """The attributes of an admission request.
 
-    operation    CREATE, UPDATE, DELETE or CONNECT
-    resource     in the version of `obj` and `old`
-    subresource  such as "status"; "" for the object itself
-    namespace    "" if the resource has none
-    name         of the object; a step may set it, if `is_unnamed`
-    obj          the object to be stored, which mutating steps change in place; None for DELETE. If its resource has
-                 `shares_fields`, an update shares unchanged fields with `old`: such a step replaces its spec or status
-    old          the stored object; None for CREATE
-    objects      the other objects of the server
-    options      who makes the request, and how
-    asked        the resource in the version that the client requested
-    is_unnamed   whether the server generates the name (generateName)
+    Attributes:
+        operation: CREATE, UPDATE, DELETE or CONNECT.
+        resource: The resource, in the version of `obj` and `old`.
+        subresource: A name such as "status", or "" for the object itself.
+        namespace: The object's namespace, or "" for a cluster-scoped resource.
+        name: The object's name. A step may set it if `is_unnamed`.
+        obj: The object to be stored, which mutating steps change in place; None for DELETE. If its resource has
+            `shares_fields`, an update shares unchanged fields with `old`, so a step must replace the spec or status.
+        old: The stored object; None for CREATE.
+        objects: The lister for the server's other objects.
+        options: The user and the options of the request.
+        requested: The resource in the version that the client requested.
+        is_unnamed: Whether the server generates the name (generateName).
     """
 
     operation: str
@@ -73,19 +76,19 @@ class Attributes:
     old: Object | None
     objects: ObjectLister
     options: WriteOptions | DeleteOptions
-    asked: Resource
+    requested: Resource
     is_unnamed: bool = False
-    _home: Object | None = field(default=None, init=False)
+    _namespace_object: Object | None = field(default=None, init=False)
 
     async def find_namespace(self) -> Object | None:
-        """The namespace of the object, which is looked up once for all plugins; None if it does not exist."""
-        if self._home is None:
-            self._home = await self.objects.find_known("namespaces", "", self.namespace)
-        return self._home
+        """Returns the object's namespace, or None if it does not exist. The lookup is cached for all plugins."""
+        if self._namespace_object is None:
+            self._namespace_object = await self.objects.find_known("namespaces", "", self.namespace)
+        return self._namespace_object
 
 
 class Companion(NamedTuple):
-    """Another object to store in the same transaction. obj: the changed object, with the resourceVersion of the stored one."""
+    """Another changed object to store in the same transaction. It carries the stored resourceVersion."""
 
     resource_name: str
     obj: Object
@@ -108,19 +111,21 @@ class Reinvoke(NamedTuple):
 async def mutate(steps: Sequence[Step], attributes: Attributes) -> None:
     """Runs the mutating steps, at most twice."""
     results = [await step(attributes) for step in steps]
-    if any(results) and any(again is not None and again.is_needed for again in results):
-        for step, again in zip(steps, results, strict=True):
-            await (step if again is None else again.step)(attributes)
+    if any(results) and any(reinvoke is not None and reinvoke.is_needed for reinvoke in results):
+        for step, reinvoke in zip(steps, results, strict=True):
+            await (step if reinvoke is None else reinvoke.step)(attributes)
 
 
 class PluginStep(NamedTuple):
-    """A step of a plugin, and the requests that it is for.
+    """A step of a plugin, and the requests that it handles.
 
-    step        called with the Attributes of the request
-    operations  such as (CREATE, UPDATE)
-    resources   "pods", "pods/binding" or "ingresses.networking.k8s.io"; none = all, with their subresources
-    concerns    (operation, resource, subresource) → whether the step is for them; replaces `resources`
-    if_any      a resource, such as "limitranges"; the step is skipped while there are no such objects
+    Attributes:
+        step: The function that is called with the Attributes of the request.
+        operations: The operations to handle, such as (CREATE, UPDATE).
+        resources: Names such as "pods", "pods/binding" or "ingresses.networking.k8s.io". Empty means all resources and
+            subresources.
+        concerns: A predicate on (operation, resource, subresource) that replaces `resources`.
+        if_any: A resource, such as "limitranges". The step is skipped while it has no objects.
     """
 
     step: Step
@@ -158,9 +163,10 @@ class Steps(NamedTuple):
 
 
 class Chain(dict[tuple[str, Resource, str], Steps]):
-    """The steps of all plugins, in order, for each (operation, resource, subresource). They are selected when first needed.
+    """The ordered steps of all plugins for each (operation, resource, subresource), selected lazily and cached.
 
-    lacks: whether a resource has no objects now. `clear` has to be called when its result or that of `concerns` changes.
+    The predicate `lacks` reports whether a resource has no objects. Call `clear` when its result or that of `concerns`
+    changes.
     """
 
     def __init__(self, plugins: Iterable[Plugin], lacks: Callable[[str], bool] = lambda name: False) -> None:
@@ -177,7 +183,10 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
         return steps
 
 
-def reject(attributes: Attributes, why: str, causes: list[Cause] | None = None) -> StatusError:
-    """403: `pods "x" is forbidden: why`. A name that may still change is omitted, so that retries get the same error."""
+def reject(attributes: Attributes, message: str, causes: list[Cause] | None = None) -> StatusError:
+    """Returns the 403 error `pods "x" is forbidden: message`.
+
+    A generated name that may still change is omitted, so that retries get the same error.
+    """
     name = attributes.obj["metadata"]["generateName"] if attributes.is_unnamed else attributes.name
-    return forbidden(attributes.resource.group, attributes.resource.plural, name, why, causes)
+    return forbidden(attributes.resource.group, attributes.resource.plural, name, message, causes)

@@ -8,10 +8,12 @@ from __future__ import annotations
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
 
 
-def _build(name: str, resource: str, classes: str, field: str, old_annotation: str, *markers: str) -> Plugin:
+def _build(
+    name: str, resource: str, classes: str, field: str, old_annotation: str, *default_annotations: str
+) -> Plugin:
     """Builds a plugin that sets the spec field `field`. Older manifests name the class in `old_annotation`.
 
-    `markers` are the annotations that mark a class as the default. If several classes are marked, the newest wins.
+    `default_annotations` are the annotations that mark a class as the default. If several classes are marked, the newest wins.
     """
 
     async def set_default(attributes: Attributes) -> None:
@@ -19,12 +21,16 @@ def _build(name: str, resource: str, classes: str, field: str, old_annotation: s
         annotations = obj["metadata"].get("annotations") or {}
         if (obj.get("spec") or {}).get(field) is not None or old_annotation in annotations:
             return
-        known = [each["metadata"] for each in await attributes.objects.list_known(classes)]
-        marked = [each for each in known if any((each.get("annotations") or {}).get(key) == "true" for key in markers)]
-        marked.sort(key=lambda metadata: str(metadata["name"]))
-        marked.sort(key=lambda metadata: str(metadata.get("creationTimestamp", "")), reverse=True)
-        if marked:
-            obj.setdefault("spec", {})[field] = marked[0]["name"]
+        candidates = [each["metadata"] for each in await attributes.objects.list_known(classes)]
+        defaults = [
+            each
+            for each in candidates
+            if any((each.get("annotations") or {}).get(key) == "true" for key in default_annotations)
+        ]
+        defaults.sort(key=lambda metadata: str(metadata["name"]))
+        defaults.sort(key=lambda metadata: str(metadata.get("creationTimestamp", "")), reverse=True)
+        if defaults:
+            obj.setdefault("spec", {})[field] = defaults[0]["name"]
 
     return Plugin(name, (PluginStep(set_default, (CREATE,), (resource,)),))
 

@@ -1,4 +1,4 @@
-"""Admission of ResourceClaims (DRA): who may write which status fields, and who gets admin access to devices.
+"""Admission of ResourceClaims (DRA): authorizes status updates and admin access to devices.
 
     status.allocation, status.reservedFor    the user needs the verb of the request on resourceclaims/binding
     status.devices                           for each driver whose entries change: arbitrary-node:VERB on resourceclaims/driver
@@ -7,6 +7,7 @@
     adminAccess                              the namespace needs the label resource.kubernetes.io/admin-access=true
 
 Unlike kube-apiserver, this server validates the object first.
+
 Upstream: pkg/registry/resource.
 """
 
@@ -24,7 +25,7 @@ GROUP = "resource.k8s.io"
 CLAIMS, TEMPLATES = f"resourceclaims.{GROUP}", f"resourceclaimtemplates.{GROUP}"
 ADMIN_ACCESS = "resource.kubernetes.io/admin-access"
 NODE_NAME = "authentication.kubernetes.io/node-name"
-"""The key under which a service account token names the node of its pod."""
+"""The user extra key that holds the node name of a service account token's pod."""
 
 _KEYS = ("driver", "pool", "device", "shareID")
 
@@ -44,12 +45,18 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
         if all(status.get(field) == old.get(field) for field in ("allocation", "reservedFor")):
             return []
         user, verb = attributes.options.user, attributes.options.verb
-        asked = AuthorizationRequest(user, verb, GROUP, "resourceclaims", subresource="binding", version="v1")
-        decision = decide(asked)
+        request_attributes = AuthorizationRequest(
+            user, verb, GROUP, "resourceclaims", subresource="binding", version="v1"
+        )
+        decision = decide(request_attributes)
         if decision.allowed:
             return []
         needed = f'changing status.allocation or status.reservedFor requires resource="resourceclaims/binding", verb="{verb}"'
-        return [forbidden("status.allocation", f"{needed} permission: {rejection(asked, decision.reason).message}")]
+        return [
+            forbidden(
+                "status.allocation", f"{needed} permission: {rejection(request_attributes, decision.reason).message}"
+            )
+        ]
 
     def check_drivers(attributes: Attributes, status: Object, old: Object) -> list[Cause]:
         allocation = status.get("allocation")
@@ -60,19 +67,19 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
             verbs.insert(0, f"associated-node:{attributes.options.verb}")
         causes = []
         for driver in sorted(_changed_drivers(status, old)):
-            asked = [
+            request_attributes = [
                 AuthorizationRequest(
                     attributes.options.user, verb, GROUP, "resourceclaims", attributes.namespace, driver, "driver", "v1"
                 )
                 for verb in verbs
             ]
-            decisions = list(map(decide, asked))
+            decisions = list(map(decide, request_attributes))
             if not any(decision.allowed for decision in decisions):
                 needed = (
                     f'changing status.devices requires resource="resourceclaims/driver", verb="[{" ".join(verbs)}]"'
                 )
-                why = rejection(asked[0], decisions[0].reason).message
-                causes.append(forbidden("status.devices", f"{needed} permission: {why}"))
+                message = rejection(request_attributes[0], decisions[0].reason).message
+                causes.append(forbidden("status.devices", f"{needed} permission: {message}"))
         return causes
 
     return Plugin(
@@ -90,7 +97,7 @@ def _reject(attributes: Attributes, causes: list[Cause]) -> StatusError:
 
 
 def _is_on_node_of(allocation: Object, attributes: Attributes) -> bool:
-    """Whether the user is a service account on the only node where the claim can be used."""
+    """Returns whether the user is a service account on the only node where the claim can be used."""
     user = attributes.options.user
     names = user.extra.get(NODE_NAME, ())
     if len(names) != 1 or find_service_account(user.name) is None:
@@ -100,7 +107,7 @@ def _is_on_node_of(allocation: Object, attributes: Attributes) -> bool:
 
 
 def _changed_drivers(status: Object, old: Object) -> set[str]:
-    """The drivers of devices whose status was added, changed or removed."""
+    """Returns the drivers of devices whose status was added, changed or removed."""
 
     def by_device(devices: list[Object] | None) -> dict[tuple[str, ...], Object]:
         return {tuple(device.get(key, "") for key in _KEYS): device for device in devices or ()}
@@ -115,12 +122,12 @@ def _changed_drivers(status: Object, old: Object) -> set[str]:
 async def _check_requests(attributes: Attributes) -> None:
     spec = attributes.obj.get("spec") or {}
     spec = spec.get("spec") or {} if attributes.resource.kind == "ResourceClaimTemplate" else spec
-    wanted = [request.get("exactly") or {} for request in (spec.get("devices") or {}).get("requests") or ()]
-    await _check_admin_access(attributes, wanted, "spec.devices.requests")
+    requests = [request.get("exactly") or {} for request in (spec.get("devices") or {}).get("requests") or ()]
+    await _check_admin_access(attributes, requests, "spec.devices.requests")
 
 
 async def _check_results(attributes: Attributes) -> None:
-    """An allocation is immutable, so only new allocations are checked."""
+    """Checks admin access in a new allocation. An existing allocation is immutable, and is not checked."""
     if not ((attributes.old or {}).get("status") or {}).get("allocation"):
         await _check_admin_access(attributes, claim_devices(attributes.obj), "status.allocation.devices.results")
 
@@ -131,5 +138,5 @@ async def _check_admin_access(attributes: Attributes, items: list[Object], path:
         return
     namespace = await attributes.find_namespace() or {"metadata": {}}
     if (namespace["metadata"].get("labels") or {}).get(ADMIN_ACCESS) != "true":
-        why = f"admin access to devices requires the `{ADMIN_ACCESS}: true` label on the containing namespace"
-        raise _reject(attributes, [forbidden(f"{path}[{index}].adminAccess", why)])
+        message = f"admin access to devices requires the `{ADMIN_ACCESS}: true` label on the containing namespace"
+        raise _reject(attributes, [forbidden(f"{path}[{index}].adminAccess", message)])

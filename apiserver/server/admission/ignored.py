@@ -1,6 +1,6 @@
 """IgnoredObjects admission plugin: warns about objects that are stored but have no effect in this cluster.
 
-The server enables it only if this project runs the nodes. Other clusters may have a CNI plugin that enforces
+The server enables it only if kvcluster runs the nodes. Other clusters may have a CNI plugin that enforces
 NetworkPolicies.
 """
 
@@ -9,12 +9,12 @@ from __future__ import annotations
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
 
 
-async def _warn_of_policy(attributes: Attributes) -> None:
+async def _warn_about_policy(attributes: Attributes) -> None:
     attributes.options.warn("this cluster does not enforce NetworkPolicies: they have no effect")
 
 
-async def _warn_of_ingress(attributes: Attributes) -> None:
-    """Ingress controllers, which users can install, bring their IngressClass."""
+async def _warn_about_ingress(attributes: Attributes) -> None:
+    """Warns if there is no IngressClass. An ingress controller that the user installs creates one."""
     if not await attributes.objects.list_known("ingressclasses.networking.k8s.io"):
         attributes.options.warn(
             "this cluster has no ingress controller, and no IngressClass: the Ingress has no effect"
@@ -24,7 +24,7 @@ async def _warn_of_ingress(attributes: Attributes) -> None:
 IGNORED_OBJECTS = Plugin(
     "IgnoredObjects",
     validate=(
-        PluginStep(_warn_of_policy, (CREATE,), ("networkpolicies.networking.k8s.io",)),
-        PluginStep(_warn_of_ingress, (CREATE,), ("ingresses.networking.k8s.io",)),
+        PluginStep(_warn_about_policy, (CREATE,), ("networkpolicies.networking.k8s.io",)),
+        PluginStep(_warn_about_ingress, (CREATE,), ("ingresses.networking.k8s.io",)),
     ),
 )

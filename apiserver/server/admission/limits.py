@@ -1,6 +1,7 @@
 """LimitRanger admission plugin: defaults container resources, and enforces LimitRanges on pods and PVCs.
 
 An error lists all violated limits of a LimitRange.
+
 Upstream: plugin/pkg/admission/limitranger.
 """
 
@@ -18,14 +19,14 @@ _LISTS = {"containers": "container", "initContainers": "init container"}
 
 
 async def _limits(attributes: Attributes) -> list[list[Object]]:
-    """spec.limits of each LimitRange in the namespace."""
+    """Returns spec.limits of each LimitRange in the namespace."""
     found = await attributes.objects.list_known(RANGES, attributes.namespace)
     return [(each.get("spec") or {}).get("limits") or [] for each in found]
 
 
 def _containers(pod: Object) -> list[tuple[str, Object]]:
-    """The containers of a pod, each paired with the word "container" or "init container"."""
-    return [(word, each) for field, word in _LISTS.items() for each in pod["spec"].get(field) or ()]
+    """Returns the containers of a pod, each with its type: "container" or "init container"."""
+    return [(container_type, each) for field, container_type in _LISTS.items() for each in pod["spec"].get(field) or ()]
 
 
 # Defaults -------------------------------------------------------------------------------------------------------------
@@ -41,21 +42,28 @@ async def _set_defaults(attributes: Attributes) -> None:
             if limit.get("type") == "Container":
                 defaults["requests"] |= limit.get("defaultRequest") or {}
                 defaults["limits"] |= limit.get("default") or {}
-        done = [text for word, container in _containers(pod) for text in _fill(word, container, defaults)]
-        if done:
+        defaulted = [
+            entry
+            for container_type, container in _containers(pod)
+            for entry in _apply_defaults(container_type, container, defaults)
+        ]
+        if defaulted:
             annotations = pod["metadata"].get("annotations") or {}
-            pod["metadata"]["annotations"] = {**annotations, ANNOTATION: f"LimitRanger plugin set: {'; '.join(done)}"}
+            pod["metadata"]["annotations"] = {
+                **annotations,
+                ANNOTATION: f"LimitRanger plugin set: {'; '.join(defaulted)}",
+            }
 
 
-def _fill(word: str, container: Object, defaults: dict[str, Object]) -> Iterator[str]:
+def _apply_defaults(container_type: str, container: Object, defaults: dict[str, Object]) -> Iterator[str]:
     """Sets missing requests and limits of a container. Yields the entries of the annotation that lists them."""
-    for field, amounts in defaults.items():
+    for field, resource_list in defaults.items():
         resources = container.get("resources") or {}
-        said = resources.get(field) or {}
-        missing = {name: amount for name, amount in amounts.items() if name not in said}
+        specified = resources.get(field) or {}
+        missing = {name: quantity for name, quantity in resource_list.items() if name not in specified}
         if missing:
-            container["resources"] = {**resources, field: {**missing, **said}}
-            yield f"{', '.join(sorted(missing))} {field[:-1]} for {word} {container.get('name', '')}"
+            container["resources"] = {**resources, field: {**missing, **specified}}
+            yield f"{', '.join(sorted(missing))} {field[:-1]} for {container_type} {container.get('name', '')}"
 
 
 # Limits ---------------------------------------------------------------------------------------------------------------
@@ -63,73 +71,79 @@ def _fill(word: str, container: Object, defaults: dict[str, Object]) -> Iterator
 
 async def _check_pod(attributes: Attributes) -> None:
     pod = attributes.obj
-    users = {"Container": [each.get("resources") or {} for _, each in _containers(pod)]}
+    consumers = {"Container": [each.get("resources") or {} for _, each in _containers(pod)]}
     for limits in await _limits(attributes):
         if any(limit.get("type") == "Pod" for limit in limits):
-            users["Pod"] = [{field: pod_amounts(pod["spec"], field) for field in ("requests", "limits")}]
-        pairs = [(limit, user) for limit in limits for user in users.get(limit["type"], ())]
-        _reject_any(attributes, [why for limit, user in pairs for why in _violations(limit, user)])
+            consumers["Pod"] = [{field: pod_amounts(pod["spec"], field) for field in ("requests", "limits")}]
+        pairs = [(limit, consumer) for limit in limits for consumer in consumers.get(limit["type"], ())]
+        _reject_any(attributes, [message for limit, consumer in pairs for message in _violations(limit, consumer)])
 
 
-async def _check_claim(attributes: Attributes) -> None:
+async def _check_pvc(attributes: Attributes) -> None:
     requests = ((attributes.obj.get("spec") or {}).get("resources") or {}).get("requests") or {}
     if (attributes.old or {}).get("metadata", {}).get("deletionTimestamp"):
         return
     for limits in await _limits(attributes):
-        mine = [limit for limit in limits if limit.get("type") == "PersistentVolumeClaim"]
-        _reject_any(attributes, [why for limit in mine for why in _pvc_violations(limit, requests)])
+        pvc_limits = [limit for limit in limits if limit.get("type") == "PersistentVolumeClaim"]
+        _reject_any(attributes, [message for limit in pvc_limits for message in _pvc_violations(limit, requests)])
 
 
 def _reject_any(attributes: Attributes, causes: list[str]) -> None:
-    different = list(dict.fromkeys(causes))
-    if different:
-        raise reject(attributes, different[0] if len(different) == 1 else f"[{', '.join(different)}]")
+    unique = list(dict.fromkeys(causes))
+    if unique:
+        raise reject(attributes, unique[0] if len(unique) == 1 else f"[{', '.join(unique)}]")
 
 
 def _violations(limit: Object, resources: Object) -> Iterator[str]:
     """Yields a message for each way in which a pod or container violates a limit."""
     requests, limits = resources.get("requests") or {}, resources.get("limits") or {}
-    for name, least in sorted((limit.get("min") or {}).items()):
-        yield from _outside("minimum", limit["type"], name, least, (("request", requests), ("limit", limits)))
-    for name, most in sorted((limit.get("max") or {}).items()):
-        yield from _outside("maximum", limit["type"], name, most, (("limit", limits), ("request", requests)))
+    for name, minimum in sorted((limit.get("min") or {}).items()):
+        yield from _bound_violations(
+            "minimum", limit["type"], name, minimum, (("request", requests), ("limit", limits))
+        )
+    for name, maximum in sorted((limit.get("max") or {}).items()):
+        yield from _bound_violations(
+            "maximum", limit["type"], name, maximum, (("limit", limits), ("request", requests))
+        )
     for name, ratio in sorted((limit.get("maxLimitRequestRatio") or {}).items()):
         yield from _ratio_violations(limit["type"], name, ratio, requests.get(name), limits.get(name))
 
 
 def _pvc_violations(limit: Object, requests: Object) -> Iterator[str]:
     for field, bound in (("min", "minimum"), ("max", "maximum")):
-        for name, amount in sorted((limit.get(field) or {}).items()):
-            yield from _outside(bound, limit["type"], name, amount, (("request", requests),))
+        for name, quantity in sorted((limit.get(field) or {}).items()):
+            yield from _bound_violations(bound, limit["type"], name, quantity, (("request", requests),))
 
 
-def _outside(bound: str, kind: str, name: str, amount: str, said: tuple[tuple[str, Object], ...]) -> Iterator[str]:
+def _bound_violations(
+    bound: str, kind: str, name: str, quantity: str, specified: tuple[tuple[str, Object], ...]
+) -> Iterator[str]:
     """Yields a message for each quantity that is outside a bound.
 
-    `said` has pairs of "request" or "limit" and a resource list. The first list must contain the resource.
+    `specified` has pairs of "request" or "limit" and a resource list. The first list must contain the resource.
     """
-    text = f"{bound} {name} usage per {kind} is {canonical_quantity(amount)}"
-    first, amounts = said[0]
-    if name not in amounts:
-        yield f"{text}.  No {first} is specified"
+    prefix = f"{bound} {name} usage per {kind} is {canonical_quantity(quantity)}"
+    first, resource_list = specified[0]
+    if name not in resource_list:
+        yield f"{prefix}.  No {first} is specified"
         return
-    for what, amounts in said:
-        if name not in amounts:
+    for field, resource_list in specified:
+        if name not in resource_list:
             continue
-        value, allowed = parse_quantity(amounts[name]), parse_quantity(amount)
+        value, allowed = parse_quantity(resource_list[name]), parse_quantity(quantity)
         if value < allowed if bound == "minimum" else value > allowed:
-            yield f"{text}, but {what} is {canonical_quantity(amounts[name])}"
+            yield f"{prefix}, but {field} is {canonical_quantity(resource_list[name])}"
             return
 
 
 def _ratio_violations(kind: str, name: str, ratio: str, request: str | None, limit: str | None) -> Iterator[str]:
-    text = f"{name} max limit to request ratio per {kind} is {canonical_quantity(ratio)}"
+    prefix = f"{name} max limit to request ratio per {kind} is {canonical_quantity(ratio)}"
     if request is None or not parse_quantity(request):
-        yield f"{text}, but no request is specified or request is 0"
+        yield f"{prefix}, but no request is specified or request is 0"
     elif limit is None or not parse_quantity(limit):
-        yield f"{text}, but no limit is specified or limit is 0"
+        yield f"{prefix}, but no limit is specified or limit is 0"
     elif (found := parse_quantity(limit) / parse_quantity(request)) > parse_quantity(ratio):
-        yield f"{text}, but provided ratio is {found:.6f}"
+        yield f"{prefix}, but provided ratio is {found:.6f}"
 
 
 LIMIT_RANGER = Plugin(
@@ -141,6 +155,6 @@ LIMIT_RANGER = Plugin(
     validate=(
         PluginStep(_check_pod, (CREATE,), ("pods",), if_any=RANGES),
         PluginStep(_check_pod, (UPDATE,), ("pods/resize",), if_any=RANGES),
-        PluginStep(_check_claim, (CREATE, UPDATE), ("persistentvolumeclaims",), if_any=RANGES),
+        PluginStep(_check_pvc, (CREATE, UPDATE), ("persistentvolumeclaims",), if_any=RANGES),
     ),
 )

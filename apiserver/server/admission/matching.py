@@ -22,18 +22,19 @@ from apiserver.objects.meta import LARGE_BYTES, Object, label_selector_of, offlo
 from apiserver.server.admission.chain import UPDATE, Attributes
 
 EXEMPT_GROUP = "admissionregistration.k8s.io"
-"""Webhooks and policies do not apply to this group: otherwise nobody could delete one that rejects everything."""
+"""The API group that is exempt from webhooks and policies, so that one that denies everything can be deleted."""
 
 
 class MatchRule(NamedTuple):
-    """A rule of a webhook or policy.
+    """A rule of a webhook or policy. In its lists, "*" is a wildcard.
 
-    operations  such as "CREATE"; "*": all
-    groups      API groups; "*": all
-    versions    of the groups; "*": all
-    resources   "pods", "pods/status", "*/scale", "*" (no subresources) or "*/*"
-    scope       "Namespaced", "Cluster" or "*"
-    names       of objects; none: all
+    Attributes:
+        operations: The operations, such as "CREATE".
+        groups: The API groups.
+        versions: The API versions.
+        resources: Patterns such as "pods", "pods/status", "*/scale", "*" (no subresources) or "*/*".
+        scope: "Namespaced", "Cluster" or "*".
+        names: The object names. Empty means all.
     """
 
     operations: Sequence[str]
@@ -49,17 +50,17 @@ class MatchRule(NamedTuple):
             and _has(self.groups, resource.group)
             and _has(self.versions, resource.version)
             and self.scope in ("*", "Namespaced" if resource.namespaced else "Cluster")
-            and any(_names(text, resource.plural, subresource) for text in self.resources)
+            and any(_matches_resource(pattern, resource.plural, subresource) for pattern in self.resources)
         )
 
 
-def _has(said: Sequence[str], value: str) -> bool:
-    return "*" in said or value in said
+def _has(values: Sequence[str], value: str) -> bool:
+    return "*" in values or value in values
 
 
-def _names(text: str, plural: str, subresource: str) -> bool:
-    resource, _, part = text.partition("/")
-    return resource in ("*", plural) and part in ("*", subresource)
+def _matches_resource(pattern: str, plural: str, subresource: str) -> bool:
+    resource, _, subresource_pattern = pattern.partition("/")
+    return resource in ("*", plural) and subresource_pattern in ("*", subresource)
 
 
 def _parse_rules(rules: Iterable[Object] | None) -> tuple[MatchRule, ...]:
@@ -73,16 +74,16 @@ def _parse_rules(rules: Iterable[Object] | None) -> tuple[MatchRule, ...]:
 
 
 def _is_own_write(operation: str, resource: Resource, subresource: str) -> bool:
-    """Whether this is an update by the server for a subresource that clients can only create, such as pods/binding."""
-    part = resource.find_subresource(subresource) if operation == UPDATE and subresource else None
-    return part is not None and not {"patch", "update"} & set(part.verbs)
+    """Returns whether this is an update by the server for a subresource that clients can only create, such as pods/binding."""
+    declared = resource.find_subresource(subresource) if operation == UPDATE and subresource else None
+    return declared is not None and not {"patch", "update"} & set(declared.verbs)
 
 
 class AdmissionMatcher:
     """The rules and selectors of a webhook, or the `matchConstraints` or `matchResources` of a policy."""
 
     def __init__(self, match: Object) -> None:
-        """`match` has already been defaulted."""
+        """Parses `match`, which has already been defaulted."""
         self._rules = _parse_rules(match.get("rules") or match.get("resourceRules"))
         self._excluded = _parse_rules(match.get("excludeResourceRules"))
         self._is_exact = match.get("matchPolicy") == "Exact"
@@ -90,13 +91,13 @@ class AdmissionMatcher:
         self._objects = label_selector_of(match.get("objectSelector") or {})
 
     def may_match(self, operation: str, versions: Iterable[Resource], subresource: str) -> bool:
-        """Whether any request for the resource, in any version, can match. The result is cached (`Chain`)."""
+        """Returns whether any request for the resource, in any version, can match. The result is cached (`Chain`)."""
         if any(version.group == EXEMPT_GROUP or _is_own_write(operation, version, subresource) for version in versions):
             return False
         return any(rule.matches(operation, version, subresource) for version in versions for rule in self._rules)
 
     async def find_version(self, attributes: Attributes) -> Resource | None:
-        """The version in which the webhook or policy gets the object, or None if the request does not match.
+        """Returns the version in which the webhook or policy gets the object, or None if the request does not match.
 
         Raises NotFound for a missing namespace.
         """
@@ -108,10 +109,10 @@ class AdmissionMatcher:
         return version
 
     def _find(self, rules: Sequence[MatchRule], attributes: Attributes) -> Resource | None:
-        asked, name = attributes.asked, attributes.name
-        versions = [asked]
+        requested, name = attributes.requested, attributes.name
+        versions = [requested]
         if not self._is_exact:
-            versions += [each for each in attributes.objects.versions_of(asked) if each is not asked]
+            versions += [each for each in attributes.objects.versions_of(requested) if each is not requested]
         for version in versions:
             for rule in rules:
                 if rule.names and name not in rule.names:
@@ -147,7 +148,7 @@ def _labels(obj: Object | None) -> Mapping[str, str]:
 
 
 async def objects_in(version: Resource, attributes: Attributes) -> tuple[Object | None, Object | None]:
-    """The new and the old object in the version that `find_version` returned."""
+    """Returns the new and the old object in the version that `find_version` returned."""
     resource = attributes.resource
     obj = attributes.obj
     old = attributes.old
@@ -174,8 +175,9 @@ QUICK_COST = 50_000
 
 
 async def within_limits(evaluate: Callable[[Any], T]) -> T:
-    """Calls a function that evaluates CEL expressions with a cost Budget. If it is too expensive, reruns it in a
-    thread.
+    """Calls a function that evaluates CEL expressions with a cost Budget.
+
+    If it is too expensive for the event loop, it is rerun in a thread.
     """
     from apiserver.objects.meta.cel import Budget
 
@@ -192,31 +194,33 @@ async def within_limits(evaluate: Callable[[Any], T]) -> T:
 
 
 class Conditions:
-    """The `matchConditions` of a webhook or policy. has_params: whether they can use the variable `params`."""
+    """The `matchConditions` of a webhook or policy. With `has_params`, they can use the variable `params`."""
 
     def __init__(self, conditions: Iterable[Object] | None, *, has_params: bool = False) -> None:
-        self._texts = [condition["expression"] for condition in conditions or ()]
+        self._expressions = [condition["expression"] for condition in conditions or ()]
         self._has_params = has_params
 
     async def hold(self, variables: Mapping[str, Any]) -> bool:
-        """Whether all conditions are true. variables: see kinds/admissionregistration/expressions.py.
+        """Returns whether all conditions are true. kinds/admissionregistration/expressions.py lists the `variables`.
 
-        The namespace is always null for them, as in Kubernetes (webhook/matchconditions). Raises MatchConditionError if one
-        fails and none is false.
+        `namespaceObject` is always null, as in Kubernetes (webhook/matchconditions). Raises MatchConditionError if a
+        condition fails to evaluate and none is false.
         """
-        return not self._texts or await within_limits(partial(self._ask, {**variables, "namespaceObject": None}))
+        return not self._expressions or await within_limits(
+            partial(self._evaluate, {**variables, "namespaceObject": None})
+        )
 
-    def _ask(self, variables: Object, budget: Any) -> bool:
-        from apiserver.objects.kinds.admissionregistration.expressions import compile_condition  # few servers need it
+    def _evaluate(self, variables: Object, budget: Any) -> bool:
+        from apiserver.objects.kinds.admissionregistration.expressions import compile_condition  # lazy import
         from apiserver.objects.meta.cel import CostError
 
-        problems = []
-        for text in self._texts:
+        errors = []
+        for expression in self._expressions:
             try:
-                if not compile_condition(text, self._has_params).evaluate(variables, budget):
+                if not compile_condition(expression, self._has_params).evaluate(variables, budget):
                     return False
             except (ValueError, CostError) as error:  # ValueError: another server has accepted an invalid expression
-                problems.append(f"expression '{text}' resulted in error: {error}")
-        if problems:
-            raise MatchConditionError(problems[0] if len(problems) == 1 else f"[{', '.join(problems)}]")
+                errors.append(f"expression '{expression}' resulted in error: {error}")
+        if errors:
+            raise MatchConditionError(errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]")
         return True

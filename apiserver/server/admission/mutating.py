@@ -1,4 +1,7 @@
-"""Logic shared by mutating admission webhooks and policies: replacing the object, and reinvocation."""
+"""Logic shared by mutating admission webhooks and policies: replacing the object, and reinvocation.
+
+Upstream: apiserver/pkg/admission/plugin/webhook/mutating.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from apiserver.objects.meta import Object, deep_copy
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CREATE, Attributes, Reinvoke
 
-_KEPT = (
+_PROTECTED_METADATA = (
     "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "generation", "managedFields",
     "resourceVersion",
 )  # fmt: skip
@@ -26,8 +29,8 @@ async def replace(attributes: Attributes, version: Resource, changed: Object) ->
     if attributes.subresource == "scale":
         apply_scale(attributes.resource, obj, changed)
         return
-    part = version.find_subresource(attributes.subresource)
-    if part is not None and part.kind != version.kind:  # such as an Eviction
+    subresource_info = version.find_subresource(attributes.subresource)
+    if subresource_info is not None and subresource_info.kind != version.kind:  # such as an Eviction
         obj.clear()
         obj.update(changed)
         return
@@ -35,30 +38,30 @@ async def replace(attributes: Attributes, version: Resource, changed: Object) ->
         decode_object(changed, version.schema, version.version, version.kind, field_validation="Ignore")
     except StatusError as error:
         raise internal_error(error.message) from None
-    made = await attributes.objects.convert(changed, version, attributes.resource)
-    attributes.resource.defaults(made)
-    _keep_metadata(attributes, made)
+    converted = await attributes.objects.convert(changed, version, attributes.resource)
+    attributes.resource.defaults(converted)
+    _keep_metadata(attributes, converted)
     obj.clear()
-    obj.update(made)
+    obj.update(converted)
 
 
-def _keep_metadata(attributes: Attributes, made: Object) -> None:
+def _keep_metadata(attributes: Attributes, converted: Object) -> None:
     """Restores metadata. Raises BadRequest or Invalid if the name, namespace or uid has changed."""
-    known, metadata = attributes.obj["metadata"], made["metadata"]
-    if metadata.get("namespace") != known.get("namespace"):
+    original, metadata = attributes.obj["metadata"], converted["metadata"]
+    if metadata.get("namespace") != original.get("namespace"):
         raise bad_request("the namespace of the provided object does not match the namespace sent on the request")
     if attributes.operation == CREATE:
-        metadata["uid"] = known["uid"]
-        metadata["name"] = metadata.get("name") or known["name"]
+        metadata["uid"] = original["uid"]
+        metadata["name"] = metadata.get("name") or original["name"]
     else:
         causes: list[Cause] = [
             invalid_value(f"metadata.{field}", metadata.get(field), "field is immutable")
             for field in ("name", "uid")
-            if metadata.get(field) != known.get(field)
+            if metadata.get(field) != original.get(field)
         ]
         if causes:
             raise invalid(attributes.resource.group, attributes.resource.kind, attributes.name, causes)
-    restore(metadata, known, *_KEPT)
+    restore(metadata, original, *_PROTECTED_METADATA)
 
 
 # Reinvocation ---------------------------------------------------------------------------------------------------------
@@ -73,7 +76,7 @@ class Reinvocation:
         self.outdated: set[object] = set()  # waiting keys whose object has changed since
 
     def note(self, key: object, is_reinvoked: bool, is_changed: bool) -> None:
-        """Called after a webhook or policy has run. is_reinvoked: its reinvocationPolicy is IfNeeded."""
+        """Records that a webhook or policy has run. `is_reinvoked` is true if its reinvocationPolicy is IfNeeded."""
         if is_changed:
             self.is_needed = True
             self.outdated |= self.waiting
@@ -83,20 +86,20 @@ class Reinvocation:
 
 
 Run = Callable[[Attributes, Callable[[object], bool], Reinvocation], Awaitable[None]]
-"""(attributes, whether the webhook or policy with a key has to run, reinvocation): runs them and calls `note` for each."""
+"""A function that runs the webhooks or policies whose keys satisfy the predicate, and calls `note` for each."""
 
 
 async def run_reinvocable(run: Run, attributes: Attributes) -> Reinvoke:
     """Runs all webhooks or policies. Returns the step that reinvokes the outdated ones."""
     first = Reinvocation()
     await run(attributes, lambda key: True, first)
-    seen = deep_copy(attributes.obj) if first.waiting else None
+    snapshot = deep_copy(attributes.obj) if first.waiting else None
 
-    async def run_again(attributes: Attributes) -> None:
+    async def reinvoke(attributes: Attributes) -> None:
         wanted = first.outdated
-        if first.waiting and attributes.obj != seen:  # another plugin has changed it
+        if first.waiting and attributes.obj != snapshot:  # another plugin has changed it
             wanted = wanted | first.waiting
         if wanted:
             await run(attributes, wanted.__contains__, Reinvocation())
 
-    return Reinvoke(run_again, first.is_needed)
+    return Reinvoke(reinvoke, first.is_needed)

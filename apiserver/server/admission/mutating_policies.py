@@ -37,9 +37,7 @@ class MutatingPolicies(Policies):
     async def _run(
         self, attributes: Attributes, is_wanted: Callable[[object], bool], reinvocation: Reinvocation
     ) -> None:
-        """Raises the first error of a policy whose failures are not ignored. The causes of the exception list all
-        errors.
-        """
+        """Applies the policies. Raises the first error that is not ignored, with all errors as its causes."""
         errors: list[str] = []
         for case in await self.find_cases(attributes):
             policy, binding = case.policy, case.binding
@@ -47,19 +45,19 @@ class MutatingPolicies(Policies):
             key = policy.name, binding and binding.name, params.get("namespace"), params.get("name")
             if not is_wanted(key):
                 continue
-            where = f"policy '{policy.name}' with binding '{binding.name}'" if binding else f'policy "{policy.name}"'
+            subject = f"policy '{policy.name}' with binding '{binding.name}'" if binding else f'policy "{policy.name}"'
             is_changed = False
             try:
                 is_changed = await self._apply(case, attributes)
             except MutationError as error:
                 if not policy.may_fail:
-                    errors.append(f"{where} denied request: {error}")
+                    errors.append(f"{subject} denied request: {error}")
             reinvocation.note(key, policy.spec.get("reinvocationPolicy") == "IfNeeded", is_changed)
         if errors:
             raise _denial(attributes, errors)
 
     async def _apply(self, case: Case, attributes: Attributes) -> bool:
-        """Returns whether the policy has changed the object. Raises MutationError."""
+        """Applies one policy. Returns whether it has changed the object. Raises MutationError."""
         if case.error:
             raise MutationError(case.error)
         if attributes.obj is None:
@@ -74,9 +72,9 @@ class MutatingPolicies(Policies):
         except MatchConditionError as error:
             raise MutationError(str(error)) from None
         for mutation in policy.spec["mutations"]:
-            shown = data["object"]
+            current = data["object"]
             patched = await within_limits(partial(patch, policy, mutation, version, data))
-            if patched != shown:
+            if patched != current:
                 await replace(attributes, version, patched)
                 is_changed = True
                 data["object"] = show(attributes, (await objects_in(version, attributes))[0], version)
@@ -85,23 +83,23 @@ class MutatingPolicies(Policies):
 
 def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
     error = reject(attributes, errors[0])
-    details = {**(error.details or {}), "causes": [{"message": text} for text in errors]}
+    details = {**(error.details or {}), "causes": [{"message": message} for message in errors]}
     return StatusError(error.code, "Invalid", errors[0], details)
 
 
 def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Object, budget: Any) -> Object:
-    """Returns the object after one mutation of a policy. data: the variables of expressions. Raises MutationError."""
+    """Returns the object after one mutation of a policy. `data` has the CEL variables. Raises MutationError."""
     from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
     from apiserver.objects.meta.cel import CostError
 
-    text = mutation[PATCHES[mutation["patchType"]][0]]["expression"]
+    expression = mutation[PATCHES[mutation["patchType"]][0]]["expression"]
     try:
-        found = policy.compile(text).evaluate(with_variables(policy, data, budget), budget)
+        found = policy.compile(expression).evaluate(with_variables(policy, data, budget), budget)
         if mutation["patchType"] == "JSONPatch":
             return _apply_operations(data["object"], found, budget)
         return _apply_fields(version, data["object"], found, budget)
     except (ValueError, CostError) as error:
-        raise MutationError(f"expression '{text}' resulted in error: {error}") from None
+        raise MutationError(f"expression '{expression}' resulted in error: {error}") from None
 
 
 def _apply_fields(version: Resource, obj: Object, found: Any, budget: Any) -> Object:
@@ -109,7 +107,7 @@ def _apply_fields(version: Resource, obj: Object, found: Any, budget: Any) -> Ob
 
     fields = {**to_json(found, "Object", budget), "apiVersion": obj["apiVersion"], "kind": obj["kind"]}
     try:
-        # A copy, because defaults are set in it, while `obj` may share fields with the stored object.
+        # The result is copied because defaults are set in it, and `obj` may share fields with the stored object.
         return deep_copy(overlay(version.shape, obj, fields))
     except ValueError as error:
         raise MutationError(f"error applying patch: {error}") from None
@@ -125,7 +123,7 @@ def _apply_operations(obj: Object, found: list[Any], budget: Any) -> Object:
         op, path = error.operation.get("op"), error.operation.get("path", "")
         if op == "test":
             return obj  # a failed test skips the whole patch
-        why = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
-        raise MutationError(f"JSON Patch: {why}") from None
+        message = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
+        raise MutationError(f"JSON Patch: {message}") from None
     except StatusError as error:
         raise MutationError(f"JSON Patch: {error.message}") from None

@@ -1,6 +1,8 @@
 """NamespaceLifecycle admission plugin: denies new objects in missing or terminating namespaces.
 
-It also denies the deletion of system namespaces. Upstream: apiserver/pkg/admission/plugin/namespace/lifecycle.
+It also denies the deletion of system namespaces.
+
+Upstream: apiserver/pkg/admission/plugin/namespace/lifecycle.
 """
 
 from __future__ import annotations
@@ -12,16 +14,19 @@ IMMORTAL = ("default", "kube-system", "kube-public")
 
 
 async def _check_namespace(attributes: Attributes) -> None:
-    """Only validates, but runs in the mutating phase, so that a missing namespace is the first error."""
+    """Denies the request if its namespace is missing or terminating.
+
+    It runs in the mutating phase, so that a missing namespace is the first error.
+    """
     if not attributes.resource.namespaced:
         return
     namespace = await attributes.find_namespace()
     if namespace is None:
         raise not_found("", "namespaces", attributes.namespace)
     if (namespace.get("status") or {}).get("phase") == "Terminating" or namespace["metadata"].get("deletionTimestamp"):
-        why = f"unable to create new content in namespace {attributes.namespace} because it is being terminated"
-        text = f"namespace {attributes.namespace} is being terminated"
-        raise reject(attributes, why, [Cause("NamespaceTerminating", text, "metadata.namespace")])
+        message = f"unable to create new content in namespace {attributes.namespace} because it is being terminated"
+        cause = f"namespace {attributes.namespace} is being terminated"
+        raise reject(attributes, message, [Cause("NamespaceTerminating", cause, "metadata.namespace")])
 
 
 async def _check_deletion(attributes: Attributes) -> None:

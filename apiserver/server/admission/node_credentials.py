@@ -4,7 +4,7 @@
     podcertificaterequests       for a pod of the node, from a signer that the pod's volumes name
     certificatesigningrequests   to the signers for kubelets: only in the name of the node
 
-A role can grant further audiences and signers, with the verbs below. Source of the rules and messages: see `node_restriction`.
+A role can grant further audiences and signers, with the verbs below. `node_restriction` names the source of the messages.
 
 Upstream: plugin/pkg/admission/noderestriction.
 """
@@ -41,7 +41,7 @@ Allows = Callable[[AuthorizationRequest], bool]
 
 
 def build_plugin(allows: Allows) -> Plugin:
-    """Builds the part of NodeRestriction that needs the server's authorizer, `allows`."""
+    """Builds the NodeRestriction checks that need the server's authorizer, `allows`."""
     return restrict_nodes(
         {
             "serviceaccounts": partial(_check_token, allows),
@@ -52,17 +52,19 @@ def build_plugin(allows: Allows) -> Plugin:
 
 
 def _is_granted(allows: Allows, attributes: Attributes, verb: str, resource: str, account: str) -> bool:
-    user, asked = attributes.options.user, attributes.asked
+    user, requested = attributes.options.user, attributes.requested
     return allows(
-        AuthorizationRequest(user, verb, asked.group, resource, attributes.namespace, account, version=asked.version)
+        AuthorizationRequest(
+            user, verb, requested.group, resource, attributes.namespace, account, version=requested.version
+        )
     )
 
 
-def _projections(pod: Object, kind: str) -> Iterator[Object]:
-    """Yields the sources of one kind, such as "podCertificate", of all projected volumes."""
+def _projections(pod: Object, source_type: str) -> Iterator[Object]:
+    """Yields the sources of one type, such as "podCertificate", of all projected volumes."""
     for volume in pod["spec"].get("volumes") or ():
         sources = (volume.get("projected") or {}).get("sources") or ()
-        yield from (source[kind] for source in sources if kind in source)
+        yield from (source[source_type] for source in sources if source_type in source)
 
 
 # Tokens ---------------------------------------------------------------------------------------------------------------
@@ -72,15 +74,15 @@ async def _check_token(allows: Allows, attributes: Attributes, node: str) -> Non
     if attributes.subresource != "token":
         return
     pod = await _get_bound_pod(attributes, node)
-    audience, *others = attributes.obj["spec"].get("audiences") or [""]
-    if others:
+    audience, *extra_audiences = attributes.obj["spec"].get("audiences") or [""]
+    if extra_audiences:
         raise reject(attributes, "node may only request 0 or 1 audiences")
     if await _needs_audience(attributes, pod, audience):
         return
     if not _is_granted(allows, attributes, AUDIENCE_VERB, audience, attributes.name):
         user = attributes.options.user.name
-        why = f'audience "{audience}" not found in pod spec volume'
-        raise reject(attributes, f"{why}, {user} is not authorized to request tokens for this audience")
+        message = f'audience "{audience}" not found in pod spec volume'
+        raise reject(attributes, f"{message}, {user} is not authorized to request tokens for this audience")
 
 
 async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
@@ -91,17 +93,18 @@ async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
         raise reject(attributes, "node requested token with a pod binding without a uid")
     pod = await get_known(attributes, "pods", attributes.namespace, bound["name"])
     if bound["uid"] != pod["metadata"]["uid"]:
-        why = f"the UID in the bound object reference ({bound['uid']}) does not match the UID in record"
-        raise reject(attributes, f"{why}. The object might have been deleted and then recreated")
+        message = f"the UID in the bound object reference ({bound['uid']}) does not match the UID in record"
+        raise reject(attributes, f"{message}. The object might have been deleted and then recreated")
     if pod["spec"].get("nodeName") != node:
         raise reject(attributes, "node requested token bound to a pod scheduled on a different node")
     return pod
 
 
 async def _needs_audience(attributes: Attributes, pod: Object, audience: str) -> bool:
-    """Whether a volume of the pod needs a token for this audience. "" is the API server's own.
+    """Returns whether a volume of the pod needs a token for this audience. "" is the API server's audience.
 
-    Raises Forbidden if none is known to need it, and the PVC, PersistentVolume or CSIDriver of one is missing.
+    Raises Forbidden if no volume is known to need it, and the PVC, PersistentVolume or CSIDriver of a volume is
+    missing.
     """
     if any(token.get("audience", "") == audience for token in _projections(pod, "serviceAccountToken")):
         return True
@@ -113,17 +116,17 @@ async def _needs_audience(attributes: Attributes, pod: Object, audience: str) ->
         except StatusError as error:
             errors.append(error.message)
     if errors:
-        why = errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]"
-        raise reject(attributes, f'error validating audience "{audience}": {why}')
+        message = errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]"
+        raise reject(attributes, f'error validating audience "{audience}": {message}')
     return False
 
 
 async def _audiences_of_driver(attributes: Attributes, volume: Object, pod_name: str) -> list[str]:
-    """The audiences for which the CSI driver of a pod's volume requests tokens. Raises NotFound."""
+    """Returns the audiences for which the CSI driver of a pod's volume requests tokens. Raises NotFound."""
     source = volume
-    if claim_name := pvc_name_of(volume, pod_name):
-        claim = await get_known(attributes, "persistentvolumeclaims", attributes.namespace, claim_name)
-        source = (await get_known(attributes, "persistentvolumes", "", claim["spec"].get("volumeName", "")))["spec"]
+    if pvc_name := pvc_name_of(volume, pod_name):
+        pvc = await get_known(attributes, "persistentvolumeclaims", attributes.namespace, pvc_name)
+        source = (await get_known(attributes, "persistentvolumes", "", pvc["spec"].get("volumeName", "")))["spec"]
     migrated = (driver for field, driver in _MIGRATED_DRIVERS.items() if field in source)
     name = (source.get("csi") or {}).get("driver") or next(migrated, "")
     if not name:
@@ -149,8 +152,8 @@ async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: s
     spec = attributes.obj["spec"]
     node_name, account, signer = (spec.get(field, "") for field in ("nodeName", "serviceAccountName", "signerName"))
     if node_name != node:
-        why = f'PodCertificateRequest.Spec.NodeName="{node_name}", which is not the requesting node "{node}"'
-        raise reject(attributes, why)
+        message = f'PodCertificateRequest.Spec.NodeName="{node_name}", which is not the requesting node "{node}"'
+        raise reject(attributes, message)
     await _get_named(attributes, "node", "nodes", "")
     pod = await _get_named(attributes, "pod", "pods", attributes.namespace)
     subject = f'pod "{attributes.namespace}/{spec["podName"]}"'
@@ -159,8 +162,8 @@ async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: s
     if MIRROR in (pod["metadata"].get("annotations") or {}):
         raise reject(attributes, f"{subject} is a mirror pod")
     if account != (running := pod["spec"].get("serviceAccountName", "")):
-        why = f'contains serviceAccountName ("{account}") that differs from running pod ("{running}")'
-        raise reject(attributes, f"PodCertificateRequest for {subject} {why}")
+        message = f'contains serviceAccountName ("{account}") that differs from running pod ("{running}")'
+        raise reject(attributes, f"PodCertificateRequest for {subject} {message}")
     await _get_named(attributes, "serviceAccount", "serviceaccounts", attributes.namespace)
     if any(source.get("signerName") == signer for source in _projections(pod, "podCertificate")):
         return
@@ -171,11 +174,11 @@ async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: s
 async def _get_named(attributes: Attributes, field: str, plural: str, namespace: str) -> Object:
     """Returns the object that a PodCertificateRequest names in the spec fields `field` + "Name" and `field` + "UID".
 
-    Raises StatusError 500 if there is none, as Kubernetes does: a cache may be behind, so the kubelet should retry.
+    Raises StatusError 500 if there is none, as Kubernetes does: a cache may be stale, so the kubelet should retry.
     """
     name, uid = (attributes.obj["spec"].get(field + suffix, "") for suffix in ("Name", "UID"))
     found = await attributes.objects.find_known(plural, namespace, name)
     if found is None or found["metadata"]["uid"] != uid:
-        why = f'the PodCertificateRequest names {field} "{name}" with UID "{uid}", which does not exist'
-        raise StatusError(500, "InternalError", why)
+        message = f'the PodCertificateRequest names {field} "{name}" with UID "{uid}", which does not exist'
+        raise StatusError(500, "InternalError", message)
     return found

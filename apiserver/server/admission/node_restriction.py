@@ -1,8 +1,10 @@
 """NodeRestriction admission plugin: a kubelet writes only its own Node and pods, whatever its roles allow.
 
-The plugin is enabled with the authorization mode Node, which decides what a kubelet may read. `node_credentials` has its rules
-for tokens and certificates. Source of the rules and messages: Kubernetes, plugin/pkg/admission/noderestriction, and the responses
-of kube-apiserver 1.34.3.
+The plugin is enabled with the authorization mode Node, which decides what a kubelet may read. `node_credentials` has
+its rules for tokens and certificates. The rules and messages follow upstream and the responses of kube-apiserver
+1.34.3.
+
+Upstream: plugin/pkg/admission/noderestriction.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ _OWN_LABELS = {
     "failure-domain.beta.kubernetes.io/region", "failure-domain.beta.kubernetes.io/zone",
 }  # fmt: skip
 _OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
-"""Labels of Kubernetes that a kubelet may set on its node."""
+"""The Kubernetes label domains in which a kubelet may set labels on its node."""
 
 
 def _is_in(label: str, domains: Collection[str]) -> bool:
@@ -37,7 +39,7 @@ def _is_in(label: str, domains: Collection[str]) -> bool:
 
 
 def _is_reserved(label: str) -> bool:
-    """Whether only administrators may set this label of a node, so that pods can trust it."""
+    """Returns whether only administrators may set this label of a node, so that pods can trust it."""
     return _is_in(label, _DOMAINS) and label not in _OWN_LABELS and not _is_in(label, _OWN_DOMAINS)
 
 
@@ -68,8 +70,8 @@ def _check_node_update(attributes: Attributes, node: str) -> None:
     assert attributes.old is not None
     if attributes.obj["spec"].get("configSource") not in (None, attributes.old["spec"].get("configSource")):
         raise reject(attributes, f'node "{node}" is not allowed to update configSource to a new non-nil configSource')
-    for part, field in ("spec", "taints"), ("metadata", "ownerReferences"):
-        if _changes(attributes, part, field):
+    for section, field in ("spec", "taints"), ("metadata", "ownerReferences"):
+        if _changes(attributes, section, field):
             raise reject(attributes, f'node "{node}" is not allowed to modify {field}')
     if labels := _changed_reserved_labels(attributes.obj, attributes.old):
         raise reject(attributes, f"is not allowed to modify labels: {labels}")
@@ -77,13 +79,16 @@ def _check_node_update(attributes: Attributes, node: str) -> None:
 
 # Pods -----------------------------------------------------------------------------------------------------------------
 
-_FIXED_POD_FIELDS = {
+_PROTECTED_POD_FIELDS = {
     ("metadata", "labels"): "labels through pod status",
     ("status", "resourceClaimStatuses"): "resource claim statues",
     ("status", "extendedResourceClaimStatus"): "extended resource claim status",
     ("status", "nodeAllocatableResourceClaimStatuses"): "node allocatable resource claim statuses",
 }
-"""What a kubelet may not change through pods/status, with the wording of the error. A node may read the claims named there."""
+"""The fields that a kubelet may not change through pods/status, with the wording of the error.
+
+A node may read the ResourceClaims that these fields name.
+"""
 
 _REFERRING_VOLUMES = {
     "csi": "csidrivers (via CSI volumes)",
@@ -106,8 +111,8 @@ async def _check_pod(attributes: Attributes, node: str) -> None:
     elif subresource == "eviction":
         await _check_eviction(attributes, node)
     elif subresource:
-        why = f"unexpected pod subresource \"{subresource}\", only 'status' and 'eviction' are allowed"
-        raise reject(attributes, why)
+        message = f"unexpected pod subresource \"{subresource}\", only 'status' and 'eviction' are allowed"
+        raise reject(attributes, message)
     elif attributes.operation == CREATE:
         await _check_mirror_pod(attributes, node)
     elif attributes.operation == UPDATE:
@@ -119,9 +124,9 @@ async def _check_pod(attributes: Attributes, node: str) -> None:
 def _check_pod_status(attributes: Attributes, node: str) -> None:
     if _node_name(attributes.old) != node:
         raise reject(attributes, f'node "{node}" can only update pod status for pods with spec.nodeName set to itself')
-    for (part, field), what in _FIXED_POD_FIELDS.items():
-        if _changes(attributes, part, field):
-            raise reject(attributes, f'node "{node}" cannot update {what}')
+    for (section, field), description in _PROTECTED_POD_FIELDS.items():
+        if _changes(attributes, section, field):
+            raise reject(attributes, f'node "{node}" cannot update {description}')
 
 
 async def _check_eviction(attributes: Attributes, node: str) -> None:
@@ -134,8 +139,8 @@ async def _check_mirror_pod(attributes: Attributes, node: str) -> None:
     """Checks a new pod: it must represent a static pod, which the kubelet runs from a file."""
     pod = attributes.obj
     if MIRROR not in (pod["metadata"].get("annotations") or {}):
-        why = f'pod does not have "{MIRROR}" annotation, node "{node}" can only create mirror pods'
-        raise reject(attributes, why)
+        message = f'pod does not have "{MIRROR}" annotation, node "{node}" can only create mirror pods'
+        raise reject(attributes, message)
     if _node_name(pod) != node:
         raise reject(attributes, f'node "{node}" can only create pods with spec.nodeName set to itself')
     await _check_owner(attributes, node)
@@ -144,8 +149,8 @@ async def _check_mirror_pod(attributes: Attributes, node: str) -> None:
 
 
 async def _check_owner(attributes: Attributes, node: str) -> None:
-    owner, *others = attributes.obj["metadata"].get("ownerReferences") or [{}]
-    if others:
+    owner, *extra_owners = attributes.obj["metadata"].get("ownerReferences") or [{}]
+    if extra_owners:
         raise reject(attributes, f'node "{node}" can only create pods with a single owner reference set to itself')
     if (owner.get("apiVersion"), owner.get("kind"), owner.get("name")) != ("v1", "Node", node):
         raise reject(attributes, f'node "{node}" can only create pods with an owner reference set to itself')
@@ -159,15 +164,15 @@ async def _check_owner(attributes: Attributes, node: str) -> None:
 
 
 def _api_references(pod: Object) -> Iterator[str]:
-    """Yields the resources that a pod refers to, in the order in which Kubernetes looks for them."""
+    """Yields the resources that a pod refers to, in the order in which Kubernetes checks them."""
     named = {plural for plural, _, _ in objects_of_pod(pod)}
     yield from (plural for plural in ("serviceaccounts", "secrets", "configmaps") if plural in named)
     if pod["spec"].get("resourceClaims"):
         yield "resourceclaims"
     for volume in pod["spec"].get("volumes") or ():
-        yield from (what for field, what in _REFERRING_VOLUMES.items() if field in volume)
+        yield from (description for field, description in _REFERRING_VOLUMES.items() if field in volume)
         for source in (volume.get("projected") or {}).get("sources") or ():
-            yield from (what for field, what in _REFERRING_PROJECTIONS.items() if field in source)
+            yield from (description for field, description in _REFERRING_PROJECTIONS.items() if field in source)
 
 
 # Other resources ------------------------------------------------------------------------------------------------------
@@ -176,16 +181,16 @@ _EXPANSION_FIELDS = ("capacity", "conditions", "allocatedResources", "allocatedR
 """The status fields of a PersistentVolumeClaim with which a kubelet reports a volume expansion."""
 
 
-async def _check_volume_claim(attributes: Attributes, node: str) -> None:
+async def _check_pvc(attributes: Attributes, node: str) -> None:
     if attributes.subresource != "status":
         raise reject(attributes, "may only update PVC status")
     assert attributes.old is not None
     writable = {"metadata": ("managedFields", "resourceVersion"), "spec": (), "status": _EXPANSION_FIELDS}
-    for part, allowed in writable.items():
-        fields = {*(attributes.obj.get(part) or ()), *(attributes.old.get(part) or ())}
-        if any(_changes(attributes, part, field) for field in fields.difference(allowed)):
-            why = f'node "{node}" is not allowed to update fields other than status.quantity and status.conditions'
-            raise reject(attributes, why)
+    for section, allowed in writable.items():
+        fields = {*(attributes.obj.get(section) or ()), *(attributes.old.get(section) or ())}
+        if any(_changes(attributes, section, field) for field in fields.difference(allowed)):
+            message = f'node "{node}" is not allowed to update fields other than status.quantity and status.conditions'
+            raise reject(attributes, message)
 
 
 async def _check_lease(attributes: Attributes, node: str) -> None:
@@ -201,7 +206,7 @@ async def _check_csi_node(attributes: Attributes, node: str) -> None:
 
 
 async def _check_slice(attributes: Attributes, node: str) -> None:
-    """Updates are left to the authorizer, because the node of a ResourceSlice is immutable."""
+    """Checks the node name of a ResourceSlice. It is immutable, so updates are left to the authorizer."""
     if attributes.operation != UPDATE and _node_name(attributes.obj or attributes.old) != node:
         verb = attributes.operation.lower()
         raise reject(attributes, f"can only {verb} ResourceSlice with the same NodeName as the requesting node")
@@ -218,9 +223,9 @@ def _requested_name(attributes: Attributes) -> str:
     return "" if attributes.is_unnamed else attributes.name
 
 
-def _changes(attributes: Attributes, part: str, field: str) -> bool:
-    """Whether an update changes a field of the metadata, spec or status. An empty field equals a missing one."""
-    new, old = ((obj.get(part) or {}).get(field) or None for obj in (attributes.obj, attributes.old or {}))
+def _changes(attributes: Attributes, section: str, field: str) -> bool:
+    """Returns whether an update changes a field of the metadata, spec or status. An empty field equals a missing one."""
+    new, old = ((obj.get(section) or {}).get(field) or None for obj in (attributes.obj, attributes.old or {}))
     return bool(new != old)
 
 
@@ -259,7 +264,7 @@ NODE_RESTRICTION = restrict_nodes(
     {
         "nodes": _check_node,
         "pods": _check_pod,
-        "persistentvolumeclaims": _check_volume_claim,
+        "persistentvolumeclaims": _check_pvc,
         "leases.coordination.k8s.io": _check_lease,
         "csinodes.storage.k8s.io": _check_csi_node,
         "resourceslices.resource.k8s.io": _check_slice,

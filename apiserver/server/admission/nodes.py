@@ -1,7 +1,8 @@
 """TaintNodesByCondition admission plugin: taints new nodes until a controller finds them ready.
 
-Simulated nodes are ready when they register, and get no taint: removing it would double their cost. Upstream:
-plugin/pkg/admission/nodetaint.
+Simulated nodes are ready when they register, and get no taint: removing it would double their cost.
+
+Upstream: plugin/pkg/admission/nodetaint.
 """
 
 from __future__ import annotations

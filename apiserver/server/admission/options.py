@@ -1,4 +1,7 @@
-"""The options of create, update and delete requests, as the registry and admission plugins get them."""
+"""The options of create, update and delete requests, as the registry and admission plugins receive them.
+
+Upstream: CreateOptions, UpdateOptions and DeleteOptions in apimachinery/pkg/apis/meta/v1.
+"""
 
 from __future__ import annotations
 
@@ -12,21 +15,22 @@ SERVER_MANAGER = "kube-apiserver"
 """The field manager of the server's own writes."""
 
 
-def ignore_warning(text: str) -> None:
+def ignore_warning(message: str) -> None:
     """Discards a warning, for writes that have no client to warn."""
 
 
 class WriteOptions(NamedTuple):
-    """Options of a create or update.
+    """The options of a create or update.
 
-    dry_run        do everything except storing
-    manager        the field manager, recorded in managedFields
-    user           who writes
-    may_create     called before an update creates its object; raises Forbidden
-    tracks_fields  whether the registry updates managedFields; False: the caller has set them
-    warn           called with the message of each Warning header
-    annotations    for the audit log, by key; admission adds to them
-    verb           of the request: create, update or patch
+    Attributes:
+        dry_run: Whether to do everything except storing the object.
+        manager: The field manager, recorded in managedFields.
+        user: The requesting user.
+        may_create: A callback that authorizes an update to create its object. It raises Forbidden.
+        tracks_fields: Whether the registry updates managedFields. If false, the caller has set them.
+        warn: A callback that receives the message of each Warning header.
+        annotations: The audit annotations, to which admission plugins add.
+        verb: The verb of the request: create, update or patch.
     """
 
     dry_run: bool = False
@@ -39,19 +43,20 @@ class WriteOptions(NamedTuple):
     verb: str = "update"
 
     def describe(self) -> Object:
-        """The fields of a CreateOptions or UpdateOptions."""
+        """Returns the fields of a CreateOptions or UpdateOptions."""
         return {"fieldManager": self.manager} if self.manager else {}
 
 
 class DeleteOptions(NamedTuple):
-    """Options of a delete.
+    """The options of a delete. `dry_run`, `user`, `warn` and `annotations` are as in WriteOptions.
 
-    grace_period_s    None: the default of the object
-    propagation       "Foreground", "Background", "Orphan", or "" for the default of the kind
-    uid               a precondition; "": none
-    resource_version  a precondition; "": none
-    cascades          the request has the deprecated orphanDependents: false; then the status is 202 if the object is only marked
-    dry_run, user, warn, annotations    as in WriteOptions
+    Attributes:
+        grace_period_s: The grace period, or None for the object's default.
+        propagation: "Foreground", "Background", "Orphan", or "" for the default of the kind.
+        uid: The UID precondition, or "".
+        resource_version: The resourceVersion precondition, or "".
+        cascades: Whether the request has the deprecated `orphanDependents: false`. If so, the status is 202 when the
+            object is only marked for deletion.
     """
 
     grace_period_s: int | None = None
@@ -69,7 +74,7 @@ class DeleteOptions(NamedTuple):
         return "delete"
 
     def describe(self) -> Object:
-        """The fields of a DeleteOptions."""
+        """Returns the fields of a DeleteOptions."""
         preconditions = {"uid": self.uid, "resourceVersion": self.resource_version}
         options = {
             "gracePeriodSeconds": self.grace_period_s,

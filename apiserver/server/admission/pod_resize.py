@@ -29,8 +29,10 @@ async def _check_features(attributes: Attributes) -> None:
         return
     missing = missing_features(await _find_node(attributes), needed)
     if missing:
-        why = f'pod update requires features {", ".join(missing)} which are not available on node "{spec["nodeName"]}"'
-        raise reject(attributes, why)
+        message = (
+            f'pod update requires features {", ".join(missing)} which are not available on node "{spec["nodeName"]}"'
+        )
+        raise reject(attributes, message)
 
 
 async def _find_node(attributes: Attributes) -> Object:
@@ -49,17 +51,17 @@ async def _check_allocatable(attributes: Attributes) -> None:
     node = await _find_node(attributes)
     os = (node["metadata"].get("labels") or {}).get(_OS, "linux")
     if os != "linux":
-        why = f'pod resize is only supported on linux nodes, node "{name}" is "{os}"'
-        raise reject(attributes, why, [Cause("UnsupportedPlatform", "", "")])
-    allocatable, wanted = count_resources((node.get("status") or {}).get("allocatable")), pod_requests(spec)
+        message = f'pod resize is only supported on linux nodes, node "{name}" is "{os}"'
+        raise reject(attributes, message, [Cause("UnsupportedPlatform", "", "")])
+    allocatable, requested = count_resources((node.get("status") or {}).get("allocatable")), pod_requests(spec)
     missing = [
-        f"{resource}, requested: {wanted[resource]}, allocatable: {allocatable.get(resource, 0)}"
+        f"{resource}, requested: {requested[resource]}, allocatable: {allocatable.get(resource, 0)}"
         for resource in POD_RESOURCES
-        if wanted.get(resource, 0) > allocatable.get(resource, 0)
+        if requested.get(resource, 0) > allocatable.get(resource, 0)
     ]
     if missing:
-        why = f"node didn't have enough allocatable resources: {'; '.join(missing)}"
-        raise reject(attributes, why, [Cause("NodeCapacity", "", "")])
+        message = f"node didn't have enough allocatable resources: {'; '.join(missing)}"
+        raise reject(attributes, message, [Cause("NodeCapacity", "", "")])
 
 
 NODE_FEATURES = Plugin(

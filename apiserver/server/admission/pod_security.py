@@ -1,7 +1,7 @@
 """PodSecurity admission plugin: enforces the Pod Security Standards that a namespace's labels select.
 
     pod-security.kubernetes.io/enforce     denies pods that violate this standard
-    pod-security.kubernetes.io/warn        warns of pods and pod templates that violate it; by default the same as `enforce`
+    pod-security.kubernetes.io/warn        warns about pods and pod templates that violate it; by default the same as `enforce`
     pod-security.kubernetes.io/audit       adds violations by pods and pod templates to the audit log
     …-version                              the version of the standard: "latest" or "v1.30"
 
@@ -37,8 +37,8 @@ class Standard(NamedTuple):
     def __str__(self) -> str:
         return f"{self.level}:{self.version}"
 
-    def problems(self, pod: Object) -> str:
-        """`host namespaces (hostPID=true), …`; "" if there are no violations. pod: a pod or a pod template."""
+    def format_violations(self, pod: Object) -> str:
+        """Formats the violations of a pod or pod template, such as `host namespaces (hostPID=true)`; "" if none."""
         if self.level == PRIVILEGED:
             return ""
         return ", ".join(f"{reason} ({detail})" for reason, detail in violations(self.level, self._read(pod)))
@@ -52,7 +52,10 @@ class Standard(NamedTuple):
 
 
 def _standard(namespace: Object, mode: str) -> Standard:
-    """The standard in the labels. An unknown level counts as "restricted" for "enforce", and as "privileged" otherwise."""
+    """Returns the standard that the namespace's labels select for a mode.
+
+    An unknown level counts as "restricted" for "enforce", and as "privileged" otherwise.
+    """
     labels = namespace["metadata"].get("labels") or {}
     level, version = labels.get(LABEL + mode, PRIVILEGED), labels.get(f"{LABEL}{mode}-version", "latest")
     if level not in LEVELS:
@@ -60,7 +63,7 @@ def _standard(namespace: Object, mode: str) -> Standard:
     return Standard(level, version if _VERSION.fullmatch(version) else "latest")
 
 
-def _warned(namespace: Object) -> Standard:
+def _warn_standard(namespace: Object) -> Standard:
     labels = namespace["metadata"].get("labels") or {}
     warned, enforced = _standard(namespace, "warn"), _standard(namespace, "enforce")
     if f"{LABEL}warn" in labels or labels.get(f"{LABEL}enforce") not in LEVELS or enforced.level == PRIVILEGED:
@@ -75,14 +78,14 @@ async def _check_pod(attributes: Attributes) -> None:
     if attributes.old is not None and _images(attributes.old) == _images(attributes.obj):
         return
     enforced = _standard(namespace, "enforce")
-    problems = enforced.problems(attributes.obj)
-    if problems:
-        raise reject(attributes, f'violates PodSecurity "{enforced}": {problems}')
+    details = enforced.format_violations(attributes.obj)
+    if details:
+        raise reject(attributes, f'violates PodSecurity "{enforced}": {details}')
     _warn(attributes, namespace, attributes.obj)
 
 
 def _images(pod: Object) -> list[str]:
-    """The images of a pod. An update that does not change them is not checked again."""
+    """Returns the images of a pod. An update that does not change them is not checked again."""
     fields = ("initContainers", "containers", "ephemeralContainers")
     return [each.get("image", "") for field in fields for each in pod["spec"].get(field) or ()]
 
@@ -95,15 +98,13 @@ async def _check_template(attributes: Attributes) -> None:
 
 
 def _warn(attributes: Attributes, namespace: Object, pod: Object) -> None:
-    standard = _warned(namespace)
-    problems = standard.problems(pod)
-    if problems:
-        attributes.options.warn(f'would violate PodSecurity "{standard}": {problems}')
+    standard = _warn_standard(namespace)
+    details = standard.format_violations(pod)
+    if details:
+        attributes.options.warn(f'would violate PodSecurity "{standard}": {details}')
     audited = _standard(namespace, "audit")
-    if attributes.options.annotations is not None and (problems := audited.problems(pod)):
-        attributes.options.annotations[f"{LABEL}audit-violations"] = (
-            f'would violate PodSecurity "{audited}": {problems}'
-        )
+    if attributes.options.annotations is not None and (details := audited.format_violations(pod)):
+        attributes.options.annotations[f"{LABEL}audit-violations"] = f'would violate PodSecurity "{audited}": {details}'
 
 
 # Namespaces -----------------------------------------------------------------------------------------------------------
@@ -127,11 +128,13 @@ async def _check_namespace(attributes: Attributes) -> None:
         attributes.options.warn(
             f'existing pods in namespace "{attributes.name}" violate the new PodSecurity enforce level "{new}"'
         )
-    for text in sorted(f"{min(names)}{_others(len(names) - 1)}: {reasons}" for reasons, names in found.items()):
-        attributes.options.warn(text)
+    for warning in sorted(
+        f"{min(names)}{_other_pods_suffix(len(names) - 1)}: {reasons}" for reasons, names in found.items()
+    ):
+        attributes.options.warn(warning)
 
 
-def _others(count: int) -> str:
+def _other_pods_suffix(count: int) -> str:
     return f" (and {count} other pod{'s' if count > 1 else ''})" if count else ""
 
 
@@ -145,8 +148,8 @@ def _label_causes(namespace: Object) -> list[Cause]:
                 invalid_value(f"metadata.labels[{LABEL}{mode}]", level, f"must be one of {', '.join(LEVELS)}")
             )
         if version is not None and version != "latest" and not _VERSION.fullmatch(version):
-            where = f"metadata.labels[{LABEL}{mode}-version]"
-            causes.append(invalid_value(where, version, 'must be "latest" or "v1.x"'))
+            path = f"metadata.labels[{LABEL}{mode}-version]"
+            causes.append(invalid_value(path, version, 'must be "latest" or "v1.x"'))
     return causes
 
 

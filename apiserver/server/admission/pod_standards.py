@@ -1,6 +1,7 @@
 """Checks pods against the Pod Security Standards "baseline" and "restricted" of Kubernetes 1.37.
 
 A namespace may select the standards of an older version. In this module, a version is the minor version of Kubernetes 1.
+
 Upstream: pod-security-admission/policy.
 """
 
@@ -40,14 +41,14 @@ _VOLUMES = frozenset(
 
 
 class PodViolation(NamedTuple):
-    """Why a pod violates a standard. reason: such as "host namespaces"; detail: such as "hostNetwork=true"."""
+    """A violation of a standard, with a reason such as "host namespaces" and a detail such as "hostNetwork=true"."""
 
     reason: str
     detail: str
 
 
 class Pod(NamedTuple):
-    """A pod or a pod template. version: of the standards."""
+    """A pod or a pod template, with the version of the standards to check it against."""
 
     metadata: Object
     spec: Object
@@ -58,24 +59,24 @@ class Pod(NamedTuple):
             yield from self.spec.get(field) or ()
 
     def setters(self, field: str) -> Iterator[tuple[str, Any]]:
-        """(container name, value) for each container that sets securityContext.`field`; the name is "" for the pod itself."""
-        for name, part in (("", self.spec), *((each["name"], each) for each in self.containers())):
-            value = (part.get("securityContext") or {}).get(field)
+        """Yields (name, value) for each container that sets securityContext.`field`. The name is "" for the pod."""
+        for name, owner in (("", self.spec), *((each["name"], each) for each in self.containers())):
+            value = (owner.get("securityContext") or {}).get(field)
             if value is not None:
                 yield name, value
 
 
-def quoted(texts: Iterable[str]) -> str:
-    return ", ".join(f'"{text}"' for text in texts)
+def quoted(values: Iterable[str]) -> str:
+    return ", ".join(f'"{value}"' for value in values)
 
 
-def _named(word: str, names: list[str]) -> str:
+def _named(noun: str, names: list[str]) -> str:
     """Formats names for a message: `container "a"` or `containers "a", "b"`."""
-    return f"{word}{'s' if len(names) > 1 else ''} {quoted(names)}"
+    return f"{noun}{'s' if len(names) > 1 else ''} {quoted(names)}"
 
 
-def _who(names: list[str]) -> str:
-    """`pod and container "a"`. names: of containers; "" is the pod itself."""
+def _format_subjects(names: list[str]) -> str:
+    """Formats container names as `pod and container "a"`. The name "" stands for the pod itself."""
     containers = [name for name in names if name]
     return " and ".join([*(["pod"] if "" in names else []), *([_named("container", containers)] if containers else [])])
 
@@ -88,25 +89,25 @@ def _app_armor(pod: Pod) -> PodViolation | None:
         (name, profile["type"]) for name, profile in pod.setters("appArmorProfile") if profile["type"] not in _PROFILES
     ]
     values = sorted({value for _, value in bad})
-    who = [_who([name for name, _ in bad])] if bad else []
-    notes = [
+    subjects = [_format_subjects([name for name, _ in bad])] if bad else []
+    annotations = [
         f'{key}="{value}"'
         for key, value in sorted((pod.metadata.get("annotations") or {}).items())
         if key.startswith(_APP_ARMOR) and value not in ("", "runtime/default") and not value.startswith("localhost/")
     ]
-    if notes:
-        who.append("annotation" if len(notes) == 1 else "annotations")
-    values += notes
+    if annotations:
+        subjects.append("annotation" if len(annotations) == 1 else "annotations")
+    values += annotations
     reason = f"forbidden AppArmor profile{'s' if len(values) > 1 else ''}"
     return (
-        PodViolation(reason, f"{' and '.join(who)} must not set AppArmor profile type to {quoted(values)}")
-        if who
+        PodViolation(reason, f"{' and '.join(subjects)} must not set AppArmor profile type to {quoted(values)}")
+        if subjects
         else None
     )
 
 
 def _added_capabilities(pod: Pod, allowed: frozenset[str]) -> str:
-    """Which containers add capabilities that are not allowed; "" if none."""
+    """Describes the containers that add forbidden capabilities. Returns "" if there are none."""
     added = [(name, (value.get("add") or ())) for name, value in pod.setters("capabilities")]
     bad = [name for name, names in added if not allowed.issuperset(names)]
     forbidden = sorted({each for _, names in added for each in names} - allowed)
@@ -133,7 +134,7 @@ def _host_paths(pod: Pod) -> PodViolation | None:
 
 
 def _uses(what: str, found: dict[str, set[str]], show: Callable[[Iterable[str]], str]) -> str:
-    """`uses hostPort 80`. found: the values of each container or volume."""
+    """Formats a phrase such as `uses hostPort 80`. `found` has the values of each container or volume."""
     used = sorted(set().union(*found.values()))
     return f"{'use' if len(found) > 1 else 'uses'} {what}{'s' if len(used) > 1 else ''} {show(used)}"
 
@@ -155,8 +156,8 @@ def _probed_hosts(pod: Pod) -> PodViolation | None:
     bad: dict[str, set[str]] = {}
     for container in pod.containers():
         handlers = [container.get(probe) or {} for probe in ("livenessProbe", "readinessProbe", "startupProbe")]
-        handlers += [(container.get("lifecycle") or {}).get(moment) or {} for moment in ("postStart", "preStop")]
-        hosts = {(each.get(way) or {}).get("host") or "" for each in handlers for way in ("httpGet", "tcpSocket")}
+        handlers += [(container.get("lifecycle") or {}).get(hook) or {} for hook in ("postStart", "preStop")]
+        hosts = {(each.get(action) or {}).get("host") or "" for each in handlers for action in ("httpGet", "tcpSocket")}
         if hosts - {"", "127.0.0.1", "::1"}:
             bad[container["name"]] = hosts - {"", "127.0.0.1", "::1"}
     if not bad:
@@ -171,21 +172,27 @@ def _probed_hosts(pod: Pod) -> PodViolation | None:
 
 def _privileged(pod: Pod) -> PodViolation | None:
     names = [name for name, value in pod.setters("privileged") if value]
-    return PodViolation("privileged", f"{_who(names)} must not set securityContext.privileged=true") if names else None
+    return (
+        PodViolation("privileged", f"{_format_subjects(names)} must not set securityContext.privileged=true")
+        if names
+        else None
+    )
 
 
 def _proc_mount(pod: Pod) -> PodViolation | None:
     bad = {name: value for name, value in pod.setters("procMount") if value != "Default"}
-    detail = f"{_who(list(bad))} must not set securityContext.procMount to {quoted(sorted(set(bad.values())))}"
+    detail = (
+        f"{_format_subjects(list(bad))} must not set securityContext.procMount to {quoted(sorted(set(bad.values())))}"
+    )
     return PodViolation("procMount", detail) if bad else None
 
 
 def _proc_mount_of_host_users(pod: Pod) -> PodViolation | None:
-    return None if _has_own_users(pod) else _proc_mount(pod)
+    return None if _has_user_namespace(pod) else _proc_mount(pod)
 
 
-def _has_own_users(pod: Pod) -> bool:
-    """Whether the pod has its own user namespace, so that its root is not the node's root. Considered since version 1.35."""
+def _has_user_namespace(pod: Pod) -> bool:
+    """Returns whether the pod has its own user namespace, so that its root is not the node's root (since 1.35)."""
     return pod.version >= 35 and pod.spec.get("hostUsers") is False
 
 
@@ -199,18 +206,19 @@ def _selinux(pod: Pod) -> PodViolation | None:
     )
     found = list(pod.setters("seLinuxOptions"))
     types = sorted({value.get("type", "") for _, value in found} - set(allowed))
-    wrong = [f"type{'s' if len(types) > 1 else ''} {quoted(types)}"] if types else []
-    wrong += [f"{field} may not be set" for field in ("user", "role") if any(value.get(field) for _, value in found)]
+    forbidden_options = [f"type{'s' if len(types) > 1 else ''} {quoted(types)}"] if types else []
+    forbidden_options += [
+        f"{field} may not be set" for field in ("user", "role") if any(value.get(field) for _, value in found)
+    ]
     names = [name for name, each in found if each.get("type", "") in types or each.get("user") or each.get("role")]
-    detail = f"{_who(names)} set forbidden securityContext.seLinuxOptions: {'; '.join(wrong)}"
-    return PodViolation("seLinuxOptions", detail) if wrong else None
+    detail = f"{_format_subjects(names)} set forbidden securityContext.seLinuxOptions: {'; '.join(forbidden_options)}"
+    return PodViolation("seLinuxOptions", detail) if forbidden_options else None
 
 
 def _seccomp(pod: Pod) -> PodViolation | None:
     bad = {name: value["type"] for name, value in pod.setters("seccompProfile") if value["type"] not in _PROFILES}
-    detail = (
-        f"{_who(list(bad))} must not set securityContext.seccompProfile.type to {quoted(sorted(set(bad.values())))}"
-    )
+    types = quoted(sorted(set(bad.values())))
+    detail = f"{_format_subjects(list(bad))} must not set securityContext.seccompProfile.type to {types}"
     return PodViolation("seccompProfile", detail) if bad else None
 
 
@@ -222,7 +230,7 @@ def _sysctls(pod: Pod) -> PodViolation | None:
 
 def _windows_host_process(pod: Pod) -> PodViolation | None:
     names = [name for name, value in pod.setters("windowsOptions") if value.get("hostProcess")]
-    detail = f"{_who(names)} must not set securityContext.windowsOptions.hostProcess=true"
+    detail = f"{_format_subjects(names)} must not set securityContext.windowsOptions.hostProcess=true"
     return PodViolation("hostProcess", detail) if names else None
 
 
@@ -242,7 +250,7 @@ def _escalation(pod: Pod) -> PodViolation | None:
     return PodViolation("allowPrivilegeEscalation != false", detail)
 
 
-def _few_capabilities(pod: Pod) -> PodViolation | None:
+def _restricted_capabilities(pod: Pod) -> PodViolation | None:
     good = {name for name, value in pod.setters("capabilities") if "ALL" in (value.get("drop") or ())}
     bad = [each["name"] for each in pod.containers() if each["name"] not in good]
     details = [f'{_named("container", bad)} must set securityContext.capabilities.drop=["ALL"]'] if bad else []
@@ -258,28 +266,28 @@ def _volume_types(pod: Pod) -> PodViolation | None:
 
 
 def _unset(pod: Pod, field: str) -> list[str]:
-    """The containers without a value of the field, if the pod itself has none either."""
-    said = {name for name, _ in pod.setters(field)}
-    return [] if "" in said else [each["name"] for each in pod.containers() if each["name"] not in said]
+    """Returns the containers without a value of the field, if the pod itself has none either."""
+    setter_names = {name for name, _ in pod.setters(field)}
+    return [] if "" in setter_names else [each["name"] for each in pod.containers() if each["name"] not in setter_names]
 
 
-def _not_root(pod: Pod) -> PodViolation | None:
+def _run_as_non_root(pod: Pod) -> PodViolation | None:
     reason = "runAsNonRoot != true"
     bad = [name for name, value in pod.setters("runAsNonRoot") if value is False]
-    if _has_own_users(pod):
+    if _has_user_namespace(pod):
         return None
     if bad:
-        return PodViolation(reason, f"{_who(bad)} must not set securityContext.runAsNonRoot=false")
+        return PodViolation(reason, f"{_format_subjects(bad)} must not set securityContext.runAsNonRoot=false")
     unset = _unset(pod, "runAsNonRoot")
     detail = f"pod or {_named('container', unset)} must set securityContext.runAsNonRoot=true"
     return PodViolation(reason, detail) if unset else None
 
 
-def _user_zero(pod: Pod) -> PodViolation | None:
+def _run_as_user(pod: Pod) -> PodViolation | None:
     names = [name for name, value in pod.setters("runAsUser") if value == 0]
     return (
-        PodViolation("runAsUser=0", f"{_who(names)} must not set runAsUser=0")
-        if names and not _has_own_users(pod)
+        PodViolation("runAsUser=0", f"{_format_subjects(names)} must not set runAsUser=0")
+        if names and not _has_user_namespace(pod)
         else None
     )
 
@@ -294,14 +302,20 @@ def _seccomp_is_set(pod: Pod) -> PodViolation | None:
 
 
 class Check(NamedTuple):
-    """One rule of a standard. since: the first version that has it. is_replaced: "restricted" has a stricter rule instead."""
+    """One rule of a standard.
+
+    Attributes:
+        find: The function that returns the violation, if any.
+        since: The first version that has the rule.
+        is_replaced: Whether "restricted" replaces it with a stricter rule.
+    """
 
     find: Callable[[Pod], PodViolation | None]
     since: int = 0
     is_replaced: bool = False
 
 
-_OF_BASELINE = (
+_BASELINE_CHECKS = (
     Check(_app_armor),
     Check(_default_capabilities, is_replaced=True),
     Check(_host_namespaces),
@@ -315,23 +329,23 @@ _OF_BASELINE = (
     Check(_sysctls),
     Check(_windows_host_process),
 )
-_OF_RESTRICTED = (
+_RESTRICTED_CHECKS = (
     Check(_escalation, 8),
-    Check(_few_capabilities, 22),
+    Check(_restricted_capabilities, 22),
     Check(_proc_mount),
     Check(_volume_types),
-    Check(_not_root),
-    Check(_user_zero, 23),
+    Check(_run_as_non_root),
+    Check(_run_as_user, 23),
     Check(_seccomp_is_set, 19),
 )
 
 
 def violations(level: str, pod: Pod) -> list[PodViolation]:
-    """The violations of a level, in Kubernetes' order."""
+    """Returns the violations of a level, in Kubernetes' order."""
     if level == PRIVILEGED:
         return []
-    checks: tuple[Check, ...] = _OF_BASELINE
+    checks: tuple[Check, ...] = _BASELINE_CHECKS
     if level == RESTRICTED:
-        checks = (*(check for check in _OF_BASELINE if not check.is_replaced), *_OF_RESTRICTED)
+        checks = (*(check for check in _BASELINE_CHECKS if not check.is_replaced), *_RESTRICTED_CHECKS)
     found = (check.find(pod) for check in checks if pod.version >= check.since)
     return [each for each in found if each is not None]

@@ -70,7 +70,7 @@ def _check_mirror(attributes: Attributes, spec: Object) -> None:
 
 
 async def _find_account(attributes: Attributes, name: str, sleep: Callable[[float], Awaitable[None]]) -> Object:
-    """Waits for the default account. Raises Forbidden."""
+    """Returns a ServiceAccount, with retries for the default one. Raises Forbidden if it does not exist."""
     namespace = attributes.namespace
     for attempt in range(ACCOUNT_ATTEMPTS if name == DEFAULT_ACCOUNT else 1):
         if attempt:
@@ -78,15 +78,15 @@ async def _find_account(attributes: Attributes, name: str, sleep: Callable[[floa
         account = await attributes.objects.find_known("serviceaccounts", namespace, name)
         if account is not None:
             return account
-    why = f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
-    raise reject(attributes, why)
+    message = f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
+    raise reject(attributes, message)
 
 
 def _mounts_token(spec: Object, account: Object) -> bool:
-    said = spec.get("automountServiceAccountToken")
-    if said is None:
-        said = account.get("automountServiceAccountToken")
-    return said is not False
+    automount = spec.get("automountServiceAccountToken")
+    if automount is None:
+        automount = account.get("automountServiceAccountToken")
+    return automount is not False
 
 
 def _mount_token(spec: Object, uid: str) -> None:
@@ -110,12 +110,12 @@ def _mount_token(spec: Object, uid: str) -> None:
 
 @lru_cache(maxsize=1024)
 def _suffix(uid: str) -> str:
-    """Five characters that depend on the uid."""
+    """Derives a five-character suffix from the UID."""
     number = zlib.crc32(uid.encode())
     chars = []
     for _ in range(5):
-        number, place = divmod(number, len(NAME_ALPHABET))
-        chars.append(NAME_ALPHABET[place])
+        number, index = divmod(number, len(NAME_ALPHABET))
+        chars.append(NAME_ALPHABET[index])
     return "".join(chars)
 
 
@@ -146,16 +146,16 @@ async def _set_priority(attributes: Attributes) -> None:
         ("preemptionPolicy", policy, "string value of PreemptionPolicy"),
     ):
         if spec.get(field) not in (None, value):
-            why = (
+            message = (
                 f"the {what} ({spec[field]}) must not be provided in pod spec; "
                 f"priority admission controller computed {value} from the given PriorityClass name"
             )
-            raise reject(attributes, why)
+            raise reject(attributes, message)
         spec[field] = value
 
 
 async def _find_priority_class(attributes: Attributes, spec: Object) -> Object:
-    """The pod's priority class. If it has none, sets the default class; {} if there is no default."""
+    """Returns the pod's PriorityClass. If the pod names none, sets and returns the default class, or returns {}."""
     name = spec.get("priorityClassName")
     if name:
         found = await attributes.objects.find_known(PRIORITY_CLASSES, "", name)
@@ -194,11 +194,11 @@ PRIORITY = Plugin(
 
 # DefaultTolerationSeconds ---------------------------------------------------------------------------------------------
 
-FAILING = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
+NODE_FAILURE_TAINTS = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
 TOLERATION_SECONDS = 300
 
 
-async def _tolerate_failing(attributes: Attributes) -> None:
+async def _add_default_tolerations(attributes: Attributes) -> None:
     spec = attributes.obj["spec"]
     tolerations = spec.get("tolerations") or []
     tolerated = [
@@ -206,7 +206,7 @@ async def _tolerate_failing(attributes: Attributes) -> None:
     ]
     if None in tolerated or "" in tolerated:
         return
-    missing = [key for key in FAILING if key not in tolerated]
+    missing = [key for key in NODE_FAILURE_TAINTS if key not in tolerated]
     if missing:
         added = [
             {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_SECONDS}
@@ -215,7 +215,9 @@ async def _tolerate_failing(attributes: Attributes) -> None:
         attributes.obj["spec"] = {**spec, "tolerations": tolerations + added}
 
 
-DEFAULT_TOLERATIONS = Plugin("DefaultTolerationSeconds", (PluginStep(_tolerate_failing, (CREATE, UPDATE), PODS),))
+DEFAULT_TOLERATIONS = Plugin(
+    "DefaultTolerationSeconds", (PluginStep(_add_default_tolerations, (CREATE, UPDATE), PODS),)
+)
 
 
 # RuntimeClass ---------------------------------------------------------------------------------------------------------
@@ -234,30 +236,30 @@ async def _apply_runtime_class(attributes: Attributes) -> None:
         found = known
     overhead = (found.get("overhead") or {}).get("podFixed")
     if overhead:
-        if spec.get("overhead") and not _is_same_amount(spec["overhead"], overhead):
+        if spec.get("overhead") and not _is_same_resource_list(spec["overhead"], overhead):
             raise reject(attributes, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead")
         spec["overhead"] = dict(overhead)
     elif spec.get("overhead"):
-        why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
-        raise reject(attributes, why)
+        message = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
+        raise reject(attributes, message)
     if found.get("scheduling"):
-        _place(attributes, spec, found["scheduling"])
+        _merge_scheduling(attributes, spec, found["scheduling"])
 
 
-def _is_same_amount(one: Object, other: Object) -> bool:
+def _is_same_resource_list(one: Object, other: Object) -> bool:
     return one.keys() == other.keys() and all(parse_quantity(one[key]) == parse_quantity(other[key]) for key in one)
 
 
-def _place(attributes: Attributes, spec: Object, scheduling: Object) -> None:
+def _merge_scheduling(attributes: Attributes, spec: Object, scheduling: Object) -> None:
     """Adds the node selector and tolerations of the runtime class to those of the pod."""
     selector = dict(spec.get("nodeSelector") or {})
     for key, value in (scheduling.get("nodeSelector") or {}).items():
         if selector.setdefault(key, value) != value:
-            why = (
+            message = (
                 f"conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; "
                 f"pod.spec.nodeSelector[{key}] = {selector[key]}"
             )
-            raise reject(attributes, why)
+            raise reject(attributes, message)
     if selector:
         spec["nodeSelector"] = selector
     tolerations = list(spec.get("tolerations") or [])

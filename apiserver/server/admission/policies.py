@@ -60,23 +60,28 @@ class AdmissionPolicy:
     @cached_property
     def expressions(self) -> Any:
         from apiserver.objects.kinds.admissionregistration.policy_expressions import (
-            PolicyExpressions,  # few servers need it
+            PolicyExpressions,  # lazy import: few servers need it
         )
 
         return PolicyExpressions(self.spec)
 
-    def compile(self, text: str) -> Any:
+    def compile(self, expression: str) -> Any:
         """Compiles a CEL expression, once. Raises ValueError."""
-        compiled = self._compiled.get(text)
+        compiled = self._compiled.get(expression)
         if compiled is None:
-            compiled = self._compiled[text] = self.expressions.compile(text)
+            compiled = self._compiled[expression] = self.expressions.compile(expression)
         return compiled
 
 
 class Case(NamedTuple):
-    """One evaluation of a policy for a request. version: in which the policy gets the objects.
+    """One evaluation of a policy for a request.
 
-    binding: None if the policy is misconfigured. params: the parameter object, or None. error: why the evaluation is impossible.
+    Attributes:
+        policy: The policy to evaluate.
+        version: The version in which the policy receives the objects.
+        binding: The matching binding, or None if the policy is misconfigured.
+        params: The parameter object, or None.
+        error: The reason why the evaluation is impossible, or "".
     """
 
     policy: AdmissionPolicy
@@ -90,7 +95,7 @@ class Policies:
     """The policies of one kind, in the order of their names."""
 
     def __init__(self, versions_of: VersionsOf, decide: Decide) -> None:
-        """`versions_of` is that of `ObjectLister`. `decide` is the server's authorizer."""
+        """Creates an empty set. `versions_of` is `ObjectLister.versions_of`; `decide` is the server's authorizer."""
         self._versions_of = versions_of
         self._decide = decide
         self._sources: list[Object] = []
@@ -98,18 +103,18 @@ class Policies:
         self._policies: tuple[AdmissionPolicy, ...] = ()
 
     def configure(self, policies: Iterable[Object]) -> None:
-        """Replaces all policies. After that, `Chain.clear` has to be called."""
+        """Replaces all policies. Call `Chain.clear` afterwards."""
         self._sources = sorted(policies, key=lambda each: str(each["metadata"]["name"]))
         self._combine()
 
     def configure_bindings(self, bindings: Iterable[Object]) -> None:
-        """Replaces all bindings. After that, `Chain.clear` has to be called."""
+        """Replaces all bindings. Call `Chain.clear` afterwards."""
         self._bindings = sorted(map(Binding, bindings), key=lambda each: each.name)
         self._combine()
 
     def _combine(self) -> None:
-        made = (AdmissionPolicy(source, self._bindings) for source in self._sources)
-        self._policies = tuple(policy for policy in made if policy.bindings)
+        policies = (AdmissionPolicy(source, self._bindings) for source in self._sources)
+        self._policies = tuple(policy for policy in policies if policy.bindings)
 
     def concern(self, operation: str, resource: Resource, subresource: str) -> bool:
         versions = self._versions_of(resource)
@@ -142,20 +147,23 @@ class Policies:
 
 
 def _find_kind(policy: AdmissionPolicy, attributes: Attributes) -> Resource | None:
-    """The resource of the policy's parameters, or None if it has no parameters. Raises ConfigurationError."""
+    """Returns the resource of the policy's parameters, or None if it has no parameters. Raises ConfigurationError."""
     kind = policy.parameter_kind
     if kind is None:
         return None
     found = attributes.objects.find_kind(kind["apiVersion"], kind["kind"])
     if found is None:
         group, version = split_api_version(kind["apiVersion"])
-        what = f"{group}/{version}, Kind={kind['kind']}"
-        raise ConfigurationError(f"failed to find resource referenced by paramKind: '{what}'")
+        gvk = f"{group}/{version}, Kind={kind['kind']}"
+        raise ConfigurationError(f"failed to find resource referenced by paramKind: '{gvk}'")
     return found
 
 
 async def _find_params(binding: Binding, kind: Resource | None, attributes: Attributes) -> list[Object | None]:
-    """The parameter objects that a binding selects; [None] for a policy without parameters. Raises ConfigurationError."""
+    """Returns the parameter objects that a binding selects; [None] for a policy without parameters.
+
+    Raises ConfigurationError.
+    """
     reference = binding.reference
     if kind is None or reference is None:
         return [None]
@@ -185,12 +193,12 @@ async def _find_params(binding: Binding, kind: Resource | None, attributes: Attr
 
 
 async def build_activation(attributes: Attributes, version: Resource, decide: Decide) -> Object:
-    """The CEL variables that every expression about a request can use. `decide` is the server's authorizer."""
+    """Returns the CEL variables that every expression about a request can use. `decide` is the server's authorizer."""
     from apiserver.objects.meta.cel import CelAuthorizer, CheckResult, ResourceCheck
 
-    def ask(*, account: tuple[str, str] | None = None, **question: str) -> CheckResult:
+    def authorize(*, account: tuple[str, str] | None = None, **fields: str) -> CheckResult:
         user = attributes.options.user if account is None else service_account_user(*account)
-        return CheckResult(*decide(AuthorizationRequest(user, **question)))
+        return CheckResult(*decide(AuthorizationRequest(user, **fields)))
 
     obj, old = (show(attributes, each, version) for each in await objects_in(version, attributes))
     resource = attributes.resource
@@ -199,9 +207,9 @@ async def build_activation(attributes: Attributes, version: Resource, decide: De
         "oldObject": old,
         "request": build_request(attributes, version),
         "namespaceObject": await _find_namespace(attributes),
-        "authorizer": CelAuthorizer(ask),
+        "authorizer": CelAuthorizer(authorize),
         "authorizer.requestResource": ResourceCheck(
-            ask,
+            authorize,
             group=resource.group,
             resource=resource.plural,
             subresource=attributes.subresource,
@@ -251,7 +259,7 @@ class Variables(dict[str, Any]):
 
 
 def with_variables(policy: AdmissionPolicy, data: Object, budget: Any) -> Object:
-    """`data` with the policy's own variables."""
-    seen = dict(data)
-    seen["variables"] = Variables(policy.expressions.variables, seen, budget)
-    return seen
+    """Returns a copy of `data` with the policy's own variables added."""
+    activation = dict(data)
+    activation["variables"] = Variables(policy.expressions.variables, activation, budget)
+    return activation

@@ -23,7 +23,7 @@ from apiserver.objects.placement import (
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Companion, Plugin, PluginStep, reject
 
 QUOTAS = "resourcequotas"
-_CHANGING = ("services", "persistentvolumeclaims", "persistentvolumeclaims/status", "pods/resize")
+_CHARGED_ON_UPDATE = ("services", "persistentvolumeclaims", "persistentvolumeclaims/status", "pods/resize")
 """The resources whose usage can change by an update."""
 
 
@@ -33,19 +33,19 @@ async def _charge(attributes: Attributes) -> list[Companion]:
     objects = attributes.objects
     if not namespace or name in QUOTAS_IGNORE or not await objects.list_known(QUOTAS, namespace):
         return []
-    quotas = [quota for quota in await objects.list_newest(QUOTAS, namespace) if _is_for(quota, name, attributes)]
+    quotas = [quota for quota in await objects.list_newest(QUOTAS, namespace) if _applies_to(quota, name, attributes)]
     usage, before = await _usages(name, attributes) if quotas else ({}, {})
     changed = []
     for quota in quotas:
-        more = _added(usage, before if _was_in_scope(quota, name, attributes) else {})
-        new = _charged(attributes, quota, more)
+        delta = _added(usage, before if _was_in_scope(quota, name, attributes) else {})
+        new = _charged(attributes, quota, delta)
         if new is not quota:
             changed.append(Companion(QUOTAS, new))
     return changed
 
 
 async def _charge_moved_pod(attributes: Attributes) -> list[Companion]:
-    """Only a change of activeDeadlineSeconds can move a pod into the scope of another quota."""
+    """Charges a pod update that adds or removes activeDeadlineSeconds: only that can change its quota scope."""
     had, has = ("activeDeadlineSeconds" in pod["spec"] for pod in (attributes.old or attributes.obj, attributes.obj))
     return await _charge(attributes) if has != had else []
 
@@ -55,30 +55,33 @@ def _was_in_scope(quota: Object, name: str, attributes: Attributes) -> bool:
 
 
 def _hard(quota: Object) -> Object:
-    """The limits in the status. A quota has no effect until the controller has copied its limits there."""
+    """Returns the limits in the status. A quota has no effect until the controller has copied its limits there."""
     return (quota.get("status") or {}).get("hard") or {}
 
 
-def _is_for(quota: Object, name: str, attributes: Attributes) -> bool:
-    """Whether the quota limits the object. Raises Forbidden if the object lacks a quantity, or the quota's usage is unknown."""
+def _applies_to(quota: Object, name: str, attributes: Attributes) -> bool:
+    """Returns whether the quota limits the object.
+
+    Raises Forbidden if the object lacks a quantity, or the quota's usage is unknown.
+    """
     limited = sorted(each for each in _hard(quota) if name in counted_resources(each))
     if not limited or not is_in_scope(quota, name, attributes.obj):
         return False
     if name == "pods" and not attributes.subresource and _was_in_scope(quota, name, attributes):
         return False  # only a resize changes what a pod uses
-    title = quota["metadata"]["name"]
+    quota_name = quota["metadata"]["name"]
     missing = missing_amounts(attributes.obj, limited) if name == "pods" else {}
     if missing:
-        what = "; ".join(f"{each} for: {','.join(sorted(names))}" for each, names in sorted(missing.items()))
-        raise reject(attributes, f"failed quota: {title}: must specify {what}")
+        details = "; ".join(f"{each} for: {','.join(sorted(names))}" for each, names in sorted(missing.items()))
+        raise reject(attributes, f"failed quota: {quota_name}: must specify {details}")
     used = quota["status"].get("used") or {}
     if any(each not in used for each in limited):
-        raise reject(attributes, f"status unknown for quota: {title}, resources: {','.join(limited)}")
+        raise reject(attributes, f"status unknown for quota: {quota_name}, resources: {','.join(limited)}")
     return True
 
 
 async def _usages(name: str, attributes: Attributes) -> tuple[Object, Object]:
-    """The object's usage after and before the write."""
+    """Returns the object's usage after and before the write."""
     now_s = attributes.objects.clock.now_s()
     devices = await _devices(attributes) if name == RESOURCE_CLAIMS else None
     usage = usage_of(name, attributes.obj, now_s, devices)
@@ -86,9 +89,13 @@ async def _usages(name: str, attributes: Attributes) -> tuple[Object, Object]:
 
 
 def _added(usage: Object, before: Object) -> Object:
-    """The increase in usage."""
-    more = {each: parse_quantity(amount) - parse_quantity(before.get(each, "0")) for each, amount in usage.items()}
-    return {each: format_quantity(amount, quantity_family(usage[each])) for each, amount in more.items() if amount > 0}
+    """Returns the increase in usage."""
+    delta = {each: parse_quantity(quantity) - parse_quantity(before.get(each, "0")) for each, quantity in usage.items()}
+    return {
+        each: format_quantity(quantity, quantity_family(usage[each]))
+        for each, quantity in delta.items()
+        if quantity > 0
+    }
 
 
 async def _devices(attributes: Attributes) -> DeviceObjects:
@@ -98,21 +105,25 @@ async def _devices(attributes: Attributes) -> DeviceObjects:
     return DeviceObjects(classes, pods, await known(RESOURCE_CLAIMS, namespace))
 
 
-def _charged(attributes: Attributes, quota: Object, more: Object) -> Object:
-    """The quota with the added usage, or the same object if nothing is added. Raises Forbidden if the quota is exceeded."""
+def _charged(attributes: Attributes, quota: Object, delta: Object) -> Object:
+    """Returns the quota with the added usage, or the same object if nothing is added.
+
+    Raises Forbidden if the quota is exceeded.
+    """
     hard, used = _hard(quota), quota["status"].get("used") or {}
-    asked = {name: amount for name, amount in more.items() if name in hard}
-    if not asked:
+    requested = {name: quantity for name, quantity in delta.items() if name in hard}
+    if not requested:
         return quota
-    new = add_usage(used, asked)
-    exceeded = sorted(name for name in asked if parse_quantity(new[name]) > parse_quantity(hard[name]))
+    new = add_usage(used, requested)
+    exceeded = sorted(name for name in requested if parse_quantity(new[name]) > parse_quantity(hard[name]))
     if exceeded:
-        asked_text, used_text, hard_text = (
-            ",".join(f"{name}={amounts.get(name, '0')}" for name in exceeded) for amounts in (asked, used, hard)
+        requested_list, used_list, hard_list = (
+            ",".join(f"{name}={resource_list.get(name, '0')}" for name in exceeded)
+            for resource_list in (requested, used, hard)
         )
-        title = quota["metadata"]["name"]
-        why = f"exceeded quota: {title}, requested: {asked_text}, used: {used_text}, limited: {hard_text}"
-        raise reject(attributes, why)
+        quota_name = quota["metadata"]["name"]
+        message = f"exceeded quota: {quota_name}, requested: {requested_list}, used: {used_list}, limited: {hard_list}"
+        raise reject(attributes, message)
     return {**quota, "status": {**quota["status"], "used": new}}
 
 
@@ -120,7 +131,7 @@ RESOURCE_QUOTA = Plugin(
     "ResourceQuota",
     account=(
         PluginStep(_charge, (CREATE,), if_any=QUOTAS),
-        PluginStep(_charge, (UPDATE,), _CHANGING, if_any=QUOTAS),
+        PluginStep(_charge, (UPDATE,), _CHARGED_ON_UPDATE, if_any=QUOTAS),
         PluginStep(_charge_moved_pod, (UPDATE,), ("pods",), if_any=QUOTAS),
     ),
 )

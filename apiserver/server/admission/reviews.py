@@ -20,16 +20,19 @@ VERSIONS = ("v1", "v1beta1")
 
 
 def build_request(attributes: Attributes, version: Resource, uid: str = "") -> Object:
-    """The `request` of a review without the objects, which is also a variable in CEL. version: of the objects in the review."""
-    asked, subresource = attributes.asked, attributes.subresource
-    is_namespace = asked.plural == "namespaces" and not asked.group
+    """Builds the `request` of a review, without the objects. It is also a CEL variable.
+
+    `version` is the version of the objects in the review.
+    """
+    requested, subresource = attributes.requested, attributes.subresource
+    is_namespace = requested.plural == "namespaces" and not requested.group
     request: Object = {
         "uid": uid,
         "kind": _kind(version, subresource),
         "resource": _resource(version),
         "subResource": subresource,
-        "requestKind": _kind(asked, subresource),
-        "requestResource": _resource(asked),
+        "requestKind": _kind(requested, subresource),
+        "requestResource": _resource(requested),
         "requestSubResource": subresource,
         "name": "" if attributes.is_unnamed else attributes.name,
         "namespace": attributes.name if is_namespace else attributes.namespace,
@@ -46,11 +49,15 @@ def _resource(resource: Resource) -> Object:
 
 
 def _kind(resource: Resource, subresource: str) -> Object:
-    """The kind of the body: a subresource may have its own kind, such as Scale."""
-    part = resource.find_subresource(subresource) if subresource else None
-    if part is None or part.kind == resource.kind:
+    """Returns the kind of the body: a subresource may have its own kind, such as Scale."""
+    declared = resource.find_subresource(subresource) if subresource else None
+    if declared is None or declared.kind == resource.kind:
         return {"group": resource.group, "version": resource.version, "kind": resource.kind}
-    return {"group": part.group or resource.group, "version": part.version or resource.version, "kind": part.kind}
+    return {
+        "group": declared.group or resource.group,
+        "version": declared.version or resource.version,
+        "kind": declared.kind,
+    }
 
 
 def _options(attributes: Attributes) -> Object | None:
@@ -63,7 +70,7 @@ def _options(attributes: Attributes) -> Object | None:
 
 
 def show(attributes: Attributes, obj: Object | None, version: Resource) -> Object | None:
-    """An object as webhooks get it. obj: in this version."""
+    """Returns an object as webhooks receive it. `obj` must be in `version`."""
     if obj is None:
         return None
     if attributes.subresource == "scale":
@@ -83,15 +90,20 @@ def build_review(request: Object, api_version: str, obj: Object | None, old: Obj
 
 
 class ReviewResponse(NamedTuple):
-    """The response of a webhook. patch: operations of a JSON patch, or None. result: the Status with the reason of a denial.
+    """The response of a webhook.
 
-    notes: annotations for the audit log, by key.
+    Attributes:
+        allowed: Whether the webhook admits the request.
+        result: The Status with the reason for a denial.
+        warnings: The warnings for the client.
+        audit_annotations: The annotations for the audit log.
+        patch: The JSON Patch operations, or None.
     """
 
     allowed: bool
     result: Object
     warnings: list[str]
-    notes: dict[str, str]
+    audit_annotations: dict[str, str]
     patch: Any = None
 
 
@@ -112,15 +124,15 @@ def read_response(review: Any, uid: str, api_version: str, *, may_patch: bool) -
     response = review["response"]
     for field, kind in _FIELDS.items():
         if not isinstance(response.get(field), kind | None):
-            raise WebhookResponseError(f"response.{field} is no {kind.__name__}")
+            raise WebhookResponseError(f"response.{field} is not of type {kind.__name__}")
     for field, kind in _STATUS_FIELDS.items():
         if not isinstance((response.get("status") or {}).get(field), kind | None):
-            raise WebhookResponseError(f"response.status.{field} is no {kind.__name__}")
+            raise WebhookResponseError(f"response.status.{field} is not of type {kind.__name__}")
     if response.get("uid", "") != uid:
         raise WebhookResponseError(f'expected response.uid="{uid}", got "{response.get("uid", "")}"')
-    said, wanted = (review.get("apiVersion", ""), review.get("kind", "")), (f"{GROUP}/{api_version}", KIND)
-    if said != wanted:
-        raise WebhookResponseError(f"expected webhook response of {_type_text(*wanted)}, got {_type_text(*said)}")
+    actual, expected = (review.get("apiVersion", ""), review.get("kind", "")), (f"{GROUP}/{api_version}", KIND)
+    if actual != expected:
+        raise WebhookResponseError(f"expected webhook response of {_format_gvk(*expected)}, got {_format_gvk(*actual)}")
     patch, patch_type = response.get("patch"), response.get("patchType")
     if not may_patch:
         for field, value in (("patch", patch), ("patchType", patch_type)):
@@ -135,44 +147,46 @@ def read_response(review: Any, uid: str, api_version: str, *, may_patch: bool) -
     return ReviewResponse(
         response.get("allowed") is True,
         response.get("status") or {},
-        [str(text) for text in response.get("warnings") or ()],
+        [str(warning) for warning in response.get("warnings") or ()],
         response.get("auditAnnotations") or {},
         _read_patch(patch) if patch else None,
     )
 
 
-def _type_text(api_version: str, kind: str) -> str:
+def _format_gvk(api_version: str, kind: str) -> str:
     return "{}/{}, Kind={}".format(*split_api_version(api_version), kind)
 
 
-def _read_patch(text: str) -> Any:
-    """Raises InternalError. The failurePolicy does not apply, because the webhook has responded."""
+def _read_patch(encoded: str) -> Any:
+    """Decodes the patch. Raises InternalError: the failurePolicy does not apply once the webhook has responded."""
     try:
-        return parse_json(base64.b64decode(text, validate=True))
+        return parse_json(base64.b64decode(encoded, validate=True))
     except (binascii.Error, TypeError, ValueError, StatusError) as error:
-        raise internal_error(f"the patch of the webhook is no JSON: {error}") from None
+        raise internal_error(f"the patch of the webhook is not valid JSON: {error}") from None
 
 
 def apply_patch(webhook: str, obj: Object | None, operations: Any) -> Any:
-    """The patched object. Raises InternalError with the operation that failed."""
+    """Returns the patched object. Raises InternalError with the operation that failed."""
     if obj is None:
-        why = f'admission webhook "{webhook}" attempted to modify the object, which is not supported for this operation'
-        raise internal_error(why)
+        message = (
+            f'admission webhook "{webhook}" attempted to modify the object, which is not supported for this operation'
+        )
+        raise internal_error(message)
     try:
         return json_patch(obj, operations)
     except PatchError as error:
         op, path = error.operation.get("op"), error.operation["path"]
-        why = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
-        raise internal_error(f"testing value {path} failed: test failed" if op == "test" else why) from None
+        message = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
+        raise internal_error(f"testing value {path} failed: test failed" if op == "test" else message) from None
     except StatusError as error:
         raise internal_error(error.message) from None
 
 
 def denial(webhook: str, result: Object) -> StatusError:
-    """The error for a request that a webhook has denied. result: the Status in its response, or {}."""
+    """Returns the error for a request that a webhook has denied. `result` is the Status in its response, or {}."""
     subject = f'admission webhook "{webhook}" denied the request'
     message = result.get("message") or ""
     reason = result.get("reason") or ""
     code = result.get("code") or 0
-    text = f"{subject}: {message or reason}" if message or reason else f"{subject} without explanation"
-    return StatusError(code if 400 <= code < 600 else 400, reason, text, result.get("details"))
+    full_message = f"{subject}: {message or reason}" if message or reason else f"{subject} without explanation"
+    return StatusError(code if 400 <= code < 600 else 400, reason, full_message, result.get("details"))

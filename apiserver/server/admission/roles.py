@@ -7,6 +7,7 @@
 An update that changes the labels of a role is checked too: by its labels, an aggregationRule may add its rules to other roles.
 
 Unlike kube-apiserver, this server validates the object first.
+
 Upstream: pkg/registry/rbac.
 """
 
@@ -32,7 +33,7 @@ ROLES = (f"roles.{GROUP}", f"clusterroles.{GROUP}")
 BINDINGS = (f"rolebindings.{GROUP}", f"clusterrolebindings.{GROUP}")
 
 FindRules = Callable[[str, str, str], Awaitable[list[dict[str, list[str]]] | None]]
-"""(kind, namespace, name) → the rules of a stored role, or None."""
+"""A function from (kind, namespace, name) to the rules of a stored role, or None."""
 
 
 def build_plugin(
@@ -49,15 +50,15 @@ def build_plugin(
         if attributes.operation != CREATE and (rules, aggregation) == before and _labels(old) == _labels(obj):
             return
         name = "" if attributes.operation == CREATE else attributes.name
-        if may(attributes, "escalate", attributes.resource.plural, name):
+        if is_authorized(attributes, "escalate", attributes.resource.plural, name):
             return
         held = rules_of(attributes.options.user, attributes.namespace)
-        why = escalation_message(attributes.options.user, held, rules)
+        message = escalation_message(attributes.options.user, held, rules)
         is_aggregated = aggregation is not None or before[1] is not None
-        if not why and is_aggregated and escalation_message(attributes.options.user, held, FULL_AUTHORITY):
-            why = "must have cluster-admin privileges to use the aggregationRule"
-        if why:
-            raise reject(attributes, why)
+        if not message and is_aggregated and escalation_message(attributes.options.user, held, FULL_AUTHORITY):
+            message = "must have cluster-admin privileges to use the aggregationRule"
+        if message:
+            raise reject(attributes, message)
 
     async def check_binding(attributes: Attributes) -> None:
         if is_superuser(attributes.options.user):
@@ -68,18 +69,18 @@ def build_plugin(
             return
         kind, name = reference.get("kind", ""), reference.get("name", "")
         plural = "clusterroles" if kind == "ClusterRole" else "roles"
-        if may(attributes, "bind", plural, name):
+        if is_authorized(attributes, "bind", plural, name):
             return
         rules = await find_rules(kind, attributes.namespace, name)
         if rules is None:
             raise not_found(GROUP, plural, name)
-        why = escalation_message(
+        message = escalation_message(
             attributes.options.user, rules_of(attributes.options.user, attributes.namespace), rules
         )
-        if why:
-            raise reject(attributes, why)
+        if message:
+            raise reject(attributes, message)
 
-    def may(attributes: Attributes, verb: str, plural: str, name: str) -> bool:
+    def is_authorized(attributes: Attributes, verb: str, plural: str, name: str) -> bool:
         return allows(
             AuthorizationRequest(attributes.options.user, verb, GROUP, plural, attributes.namespace, name, version="v1")
         )

@@ -27,21 +27,21 @@ async def _add_finalizer(attributes: Attributes) -> None:
 
 
 async def _check_resize(attributes: Attributes) -> None:
-    claim, old = attributes.obj, attributes.old
-    size, before = find_field(claim, _SIZE), find_field(old, _SIZE)
+    pvc, old = attributes.obj, attributes.old
+    size, before = find_field(pvc, _SIZE), find_field(old, _SIZE)
     if size is None or before is None or parse_quantity(size) <= parse_quantity(before):
         return
     if find_field(old, "status.phase") != "Bound":
         raise reject(attributes, "Only bound persistent volume claims can be expanded")
-    annotations = claim["metadata"].get("annotations") or {}
-    name = annotations.get(BETA_CLASS) or find_field(claim, "spec.storageClassName")
+    annotations = pvc["metadata"].get("annotations") or {}
+    name = annotations.get(BETA_CLASS) or find_field(pvc, "spec.storageClassName")
     found = await attributes.objects.find_known("storageclasses.storage.k8s.io", "", name) if name else None
     if found is None or not found.get("allowVolumeExpansion"):
-        why = (
+        message = (
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support "
             "resize"
         )
-        raise reject(attributes, why)
+        raise reject(attributes, message)
 
 
 STORAGE_IN_USE = Plugin("StorageObjectInUseProtection", (PluginStep(_add_finalizer, (CREATE,), tuple(FINALIZERS)),))

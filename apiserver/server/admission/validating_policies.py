@@ -1,7 +1,8 @@
 """ValidatingAdmissionPolicy admission plugin: CEL expressions validate requests.
 
-A failure denies the request, or causes a warning or an audit annotation. Upstream:
-apiserver/pkg/admission/plugin/policy/validating.
+A failure denies the request, or causes a warning or an audit annotation.
+
+Upstream: apiserver/pkg/admission/plugin/policy/validating.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from apiserver.server.admission.policies import AdmissionPolicy, Case, Policies,
 OUT_OF_BUDGET = "validation failed due to running out of cost budget, no further validation rules will be run"
 MAX_MESSAGE = 5 * 1024
 MAX_ANNOTATION = 10 * 1024
-MAX_NOTED = 50
+MAX_AUDITED_FAILURES = 50
 """Maximum number of failures in the audit annotation."""
 FAILURES = "validation.policy.admission.k8s.io/validation_failure"
 
@@ -28,19 +29,26 @@ _CODES = {"Unauthorized": 401, "Forbidden": 403, "RequestEntityTooLarge": 413, "
 
 
 class ValidationFailure(NamedTuple):
-    """A failed validation. at: its index in the policy. is_certain: rejects the request whatever the binding's actions are."""
+    """A failed validation.
+
+    Attributes:
+        message: The message for the client.
+        reason: The reason of the Status.
+        expression_index: The index of the validation in the policy.
+        always_denies: Whether the request is denied regardless of the binding's validationActions.
+    """
 
     message: str
     reason: str = "Invalid"
-    at: int = 0
-    is_certain: bool = False
+    expression_index: int = 0
+    always_denies: bool = False
 
 
 class PolicyResult(NamedTuple):
-    """The result of a policy. notes: its audit annotations, by key."""
+    """The failures and audit annotations that a policy has produced."""
 
     failures: list[ValidationFailure]
-    notes: dict[str, str]
+    audit_annotations: dict[str, str]
 
 
 class ValidatingPolicies(Policies):
@@ -51,45 +59,49 @@ class ValidatingPolicies(Policies):
     async def validate(self, attributes: Attributes) -> None:
         """Evaluates all policies. Raises the first denial."""
         denials: list[tuple[str, str]] = []  # (message, reason)
-        noted: list[Object] = []
-        notes: dict[str, list[str]] = {}
-        shown: dict[Resource, Object] = {}
+        audited_failures: list[Object] = []
+        audit_annotations: dict[str, list[str]] = {}
+        activations: dict[Resource, Object] = {}
         for case in await self.find_cases(attributes):
             policy, binding = case.policy, case.binding
-            if case.version not in shown and not case.error:
-                shown[case.version] = await build_activation(attributes, case.version, self._decide)
-            judgement = await _evaluate_case(case, shown.get(case.version, {}))
-            for key, value in judgement.notes.items():
-                values = notes.setdefault(f"{policy.name}/{key}", [])
+            if case.version not in activations and not case.error:
+                activations[case.version] = await build_activation(attributes, case.version, self._decide)
+            result = await _evaluate_case(case, activations.get(case.version, {}))
+            for key, value in result.audit_annotations.items():
+                values = audit_annotations.setdefault(f"{policy.name}/{key}", [])
                 values += [] if value in values else [value]
-            for failure in judgement.failures:
-                where = f" with binding '{binding.name}'" if binding is not None else ""
-                actions = ["Deny"] if binding is None or failure.is_certain else binding.actions
+            for failure in result.failures:
+                suffix = f" with binding '{binding.name}'" if binding is not None else ""
+                actions = ["Deny"] if binding is None or failure.always_denies else binding.actions
                 if "Deny" in actions:
-                    what = f"ValidatingAdmissionPolicy '{policy.name}'{where} denied request: {failure.message}"
-                    denials.append((what, failure.reason))
+                    message = f"ValidatingAdmissionPolicy '{policy.name}'{suffix} denied request: {failure.message}"
+                    denials.append((message, failure.reason))
                 if "Warn" in actions:
-                    what = f"Validation failed for ValidatingAdmissionPolicy '{policy.name}'{where}: {failure.message}"
-                    attributes.options.warn(what)
+                    message = (
+                        f"Validation failed for ValidatingAdmissionPolicy '{policy.name}'{suffix}: {failure.message}"
+                    )
+                    attributes.options.warn(message)
                 if "Audit" in actions and binding is not None:
-                    noted.append({
+                    audited_failures.append({
                         "message": failure.message, "policy": policy.name, "binding": binding.name,
-                        "expressionIndex": failure.at, "validationActions": actions,
+                        "expressionIndex": failure.expression_index, "validationActions": actions,
                     })  # fmt: skip
         if attributes.options.annotations is not None:
-            attributes.options.annotations.update({key: ", ".join(values) for key, values in notes.items()})
-            if noted:
-                attributes.options.annotations[FAILURES] = json.dumps(noted[:MAX_NOTED], separators=(",", ":"))
+            attributes.options.annotations.update({key: ", ".join(values) for key, values in audit_annotations.items()})
+            if audited_failures:
+                attributes.options.annotations[FAILURES] = json.dumps(
+                    audited_failures[:MAX_AUDITED_FAILURES], separators=(",", ":")
+                )
         if denials:
             raise _denial(attributes, denials)
 
 
-async def _evaluate_case(case: Case, shown: Object) -> PolicyResult:
-    """Evaluates one policy and binding. `shown` has the CEL variables that every expression can use."""
+async def _evaluate_case(case: Case, activation: Object) -> PolicyResult:
+    """Evaluates one policy and binding. `activation` has the CEL variables that every expression can use."""
     policy = case.policy
     if case.error:
-        return PolicyResult([] if policy.may_fail else [ValidationFailure(case.error, is_certain=True)], {})
-    data = {**shown, "params": case.params}
+        return PolicyResult([] if policy.may_fail else [ValidationFailure(case.error, always_denies=True)], {})
+    data = {**activation, "params": case.params}
     try:
         if not await policy.conditions.hold(data):
             return PolicyResult([], {})
@@ -107,44 +119,46 @@ def _denial(attributes: Attributes, denials: list[tuple[str, str]]) -> StatusErr
 
 
 def evaluate_policy(policy: AdmissionPolicy, data: Object, budget: Any) -> PolicyResult:
-    """Evaluates the validations and audit annotations of a policy. data: the variables of its expressions."""
-    seen = with_variables(policy, data, budget)
+    """Evaluates the validations and audit annotations of a policy. `data` has the CEL variables."""
+    activation = with_variables(policy, data, budget)
     failures: list[ValidationFailure] = []
     for index, rule in enumerate(policy.spec.get("validations") or ()):
-        text = rule["expression"]
-        holds, problem = _evaluate(policy, text, seen, budget)
+        expression = rule["expression"]
+        holds, error = _evaluate(policy, expression, activation, budget)
         if budget.left < 0:
             return PolicyResult([] if policy.may_fail else [ValidationFailure(OUT_OF_BUDGET)], {})
-        if problem:
-            failures += [] if policy.may_fail else [ValidationFailure(problem, at=index)]
+        if error:
+            failures += [] if policy.may_fail else [ValidationFailure(error, expression_index=index)]
         elif holds is not True:
-            said = _message(policy, rule, seen, budget) or (rule.get("message") or "").strip()
+            message = _message(policy, rule, activation, budget) or (rule.get("message") or "").strip()
             failures.append(
-                ValidationFailure(said or f"failed expression: {text.strip()}", rule.get("reason") or "Invalid", index)
+                ValidationFailure(
+                    message or f"failed expression: {expression.strip()}", rule.get("reason") or "Invalid", index
+                )
             )
-    notes: dict[str, str] = {}
+    audit_annotations: dict[str, str] = {}
     for annotation in policy.spec.get("auditAnnotations") or ():
-        value, problem = _evaluate(policy, annotation["valueExpression"], seen, budget)
-        if problem:
-            failures += [] if policy.may_fail else [ValidationFailure(problem, is_certain=True)]
+        value, error = _evaluate(policy, annotation["valueExpression"], activation, budget)
+        if error:
+            failures += [] if policy.may_fail else [ValidationFailure(error, always_denies=True)]
         elif isinstance(value, str) and value.strip():
-            notes[annotation["key"]] = value.strip()[:MAX_ANNOTATION]
-    return PolicyResult(failures, notes)
+            audit_annotations[annotation["key"]] = value.strip()[:MAX_ANNOTATION]
+    return PolicyResult(failures, audit_annotations)
 
 
-def _evaluate(policy: AdmissionPolicy, text: str, data: Object, budget: Any) -> tuple[Any, str]:
+def _evaluate(policy: AdmissionPolicy, expression: str, data: Object, budget: Any) -> tuple[Any, str]:
     """Returns (the value, "") or (None, the error)."""
     from apiserver.objects.meta.cel import CostError
 
     try:
-        return policy.compile(text).evaluate(data, budget), ""
+        return policy.compile(expression).evaluate(data, budget), ""
     except (ValueError, CostError) as error:
-        return None, f"expression '{text}' resulted in error: {error}"
+        return None, f"expression '{expression}' resulted in error: {error}"
 
 
 def _message(policy: AdmissionPolicy, rule: Object, data: Object, budget: Any) -> str:
-    """The value of the messageExpression, or "" if it is missing or not a valid message."""
-    text = rule.get("messageExpression") or ""
-    said, _ = _evaluate(policy, text, data, budget) if text.strip() else ("", "")
-    message = said.strip() if isinstance(said, str) else ""
+    """Returns the value of the messageExpression, or "" if it is missing or not a valid message."""
+    expression = rule.get("messageExpression") or ""
+    result, _ = _evaluate(policy, expression, data, budget) if expression.strip() else ("", "")
+    message = result.strip() if isinstance(result, str) else ""
     return "" if "\n" in message or len(message) > MAX_MESSAGE else message

@@ -45,7 +45,7 @@ from apiserver.server.admission.reviews import (
 )
 
 Call = Callable[[Object, Object, float], Awaitable[object]]
-"""(clientConfig, AdmissionReview, timeout in seconds) → the decoded body of the response. Raises CallError."""
+"""A function from (clientConfig, AdmissionReview, timeout in seconds) to the response body. It raises CallError."""
 
 
 class CallError(Exception):
@@ -53,10 +53,10 @@ class CallError(Exception):
 
 
 class Webhook:
-    """One webhook of a configuration. key: identifies it among all webhooks."""
+    """One webhook of a configuration. `key` identifies it among all webhooks."""
 
     def __init__(self, configuration: Object, source: Object, decide: Decide) -> None:
-        """`source` is a defaulted item of `webhooks`. `decide` is the server's authorizer, for matchConditions."""
+        """Parses `source`, a defaulted item of `webhooks`. `decide` is the authorizer for matchConditions."""
         self.name: str = source["name"]
         self.key = (configuration["metadata"]["name"], self.name)
         self.is_reinvoked = source.get("reinvocationPolicy") == "IfNeeded"
@@ -69,7 +69,7 @@ class Webhook:
         self._has_side_effects = source.get("sideEffects") not in ("None", "NoneOnDryRun")
         self._review_version = next(each for each in source["admissionReviewVersions"] if each in VERSIONS)
 
-    async def ask(
+    async def invoke(
         self, call: Call, attributes: Attributes, *, may_patch: bool
     ) -> tuple[Resource, ReviewResponse] | None:
         """Calls the webhook. Returns its response, and the version in which the object was sent to it.
@@ -78,7 +78,7 @@ class Webhook:
         the request, or a failure is not ignored.
         """
         version = await self.matcher.find_version(attributes)
-        if version is None or not await self._is_wanted(attributes, version):
+        if version is None or not await self._matches_conditions(attributes, version):
             return None
         if attributes.options.dry_run and self._has_side_effects:
             raise bad_request(f'admission webhook "{self.name}" does not support dry run')
@@ -86,19 +86,19 @@ class Webhook:
         obj, old = (show(attributes, each, version) for each in await objects_in(version, attributes))
         try:
             review = build_review(build_request(attributes, version, uid), self._review_version, obj, old)
-            said = await call(self._client, review, self._timeout_s)
-            response = read_response(said, uid, self._review_version, may_patch=may_patch)
+            body = await call(self._client, review, self._timeout_s)
+            response = read_response(body, uid, self._review_version, may_patch=may_patch)
         except (CallError, WebhookResponseError) as error:
             if self._may_fail:
                 return None
-            what = "failed to call webhook" if isinstance(error, CallError) else "received invalid webhook response"
-            raise internal_error(f'failed calling webhook "{self.name}": {what}: {error}') from None
-        self._note(attributes, response)
+            cause = "failed to call webhook" if isinstance(error, CallError) else "received invalid webhook response"
+            raise internal_error(f'failed calling webhook "{self.name}": {cause}: {error}') from None
+        self._record_response(attributes, response)
         if not response.allowed:
             raise denial(self.name, response.result)
         return version, response
 
-    async def _is_wanted(self, attributes: Attributes, version: Resource) -> bool:
+    async def _matches_conditions(self, attributes: Attributes, version: Resource) -> bool:
         if self._conditions is None:
             return True
         try:
@@ -108,18 +108,19 @@ class Webhook:
                 return False
             raise reject(attributes, str(error)) from None
 
-    def _note(self, attributes: Attributes, response: ReviewResponse) -> None:
-        for text in response.warnings:
-            attributes.options.warn(text)
+    def _record_response(self, attributes: Attributes, response: ReviewResponse) -> None:
+        for warning in response.warnings:
+            attributes.options.warn(warning)
         if attributes.options.annotations is not None:
             attributes.options.annotations.update(
-                {f"{self.name}/{key}": value for key, value in response.notes.items()}
+                {f"{self.name}/{key}": value for key, value in response.audit_annotations.items()}
             )
 
 
 class Webhooks:
-    """All mutating webhooks, or all validating ones. `versions_of` is that of `ObjectLister`; `decide` is the
-    authorizer.
+    """All mutating webhooks, or all validating ones.
+
+    `versions_of` is `ObjectLister.versions_of`, and `decide` is the server's authorizer.
     """
 
     def __init__(self, call: Call, versions_of: VersionsOf, decide: Decide) -> None:
@@ -129,7 +130,7 @@ class Webhooks:
         self._webhooks: tuple[Webhook, ...] = ()
 
     def configure(self, configurations: Iterable[Object]) -> None:
-        """Replaces all webhooks. After that, `Chain.clear` has to be called."""
+        """Replaces all webhooks. Call `Chain.clear` afterwards."""
         ordered = sorted(configurations, key=lambda each: str(each["metadata"]["name"]))
         self._webhooks = tuple(
             Webhook(each, source, self._decide) for each in ordered for source in each.get("webhooks") or ()
@@ -142,8 +143,8 @@ class Webhooks:
     # ---- validating ----
 
     async def validate(self, attributes: Attributes) -> None:
-        asked = [webhook.ask(self._call, attributes, may_patch=False) for webhook in self._webhooks]
-        for found in await asyncio.gather(*asked, return_exceptions=True):
+        calls = [webhook.invoke(self._call, attributes, may_patch=False) for webhook in self._webhooks]
+        for found in await asyncio.gather(*calls, return_exceptions=True):
             if isinstance(found, BaseException):
                 raise found
 
@@ -156,7 +157,7 @@ class Webhooks:
         self, attributes: Attributes, is_wanted: Callable[[object], bool], reinvocation: Reinvocation
     ) -> None:
         for webhook in self._webhooks:
-            result = await webhook.ask(self._call, attributes, may_patch=True) if is_wanted(webhook.key) else None
+            result = await webhook.invoke(self._call, attributes, may_patch=True) if is_wanted(webhook.key) else None
             if result is not None:
                 is_changed = await _patch(webhook.name, attributes, *result)
                 reinvocation.note(webhook.key, webhook.is_reinvoked, is_changed)
@@ -166,9 +167,9 @@ async def _patch(webhook: str, attributes: Attributes, version: Resource, respon
     """Applies the patch in a webhook's response. Returns whether it has changed the object."""
     if not response.patch:
         return False
-    shown = show(attributes, (await objects_in(version, attributes))[0], version)
-    patched = apply_patch(webhook, shown, response.patch)
-    if patched == shown:
+    current = show(attributes, (await objects_in(version, attributes))[0], version)
+    patched = apply_patch(webhook, current, response.patch)
+    if patched == current:
         return False
     await replace(attributes, version, patched)
     return True

@@ -5,7 +5,8 @@
 
 Requests for a group version that this server serves itself are never proxied. The other server gets the user in the headers
 X-Remote-User, -Group, -Uid and -Extra-*, and trusts them because of this server's client certificate.
-Upstream: kube-aggregator, pkg/apiserver/handler_proxy.go.
+
+Upstream: kube-aggregator/pkg/apiserver/handler_proxy.go.
 """
 
 from __future__ import annotations
@@ -46,18 +47,19 @@ CHECK_S = 10.0
 """The interval between checks of an available server."""
 RETRY_S = 0.5
 """The interval between checks of an unavailable server."""
-FIRST = 1 << 31
+TOP_PRIORITY = 1 << 31
 """The priority of the group apiregistration.k8s.io, which has no APIService itself: above all others."""
 _JSON = "application/json"
-_UNCLEAR = re.compile(r"//|/\.\.?(/|$)")
-"""Path segments that servers interpret differently: the backend might not see the resource that was authorized here."""
+_AMBIGUOUS_PATH = re.compile(r"//|/\.\.?(/|$)")
+"""Ambiguous path segments: the backend might resolve them to another resource than the one authorized here."""
 _HEADER_CHARS = "!#$&'*+^`|"
 
 
 class _Remote:
     """An APIService that names a Service.
 
-    before: the same one before a change. availability: until the first check, that of the condition Available, as in Kubernetes.
+    `before` is its state before a change. Until the first check, `availability` reflects the Available condition, as in
+    Kubernetes.
     """
 
     def __init__(self, service: Object, tls: SSLContext, before: _Remote | None) -> None:
@@ -70,8 +72,8 @@ class _Remote:
         condition = find_condition(service, "Available")
         if condition is not None:
             known = before.availability.resources if before and before.availability else None
-            why = condition.get("reason", ""), condition.get("message", "")
-            self.availability = Availability(condition["status"] == "True", *why, known)
+            reason_and_message = condition.get("reason", ""), condition.get("message", "")
+            self.availability = Availability(condition["status"] == "True", *reason_and_message, known)
 
     def describe(self) -> Extension:
         spec, found = self.spec, self.availability
@@ -90,8 +92,8 @@ class ApiAggregator:
         self._certificate = certificate
         self._remotes: dict[str, _Remote] = {}
         self._priorities: dict[str, int] = {}
-        self._joined: OpenApiDocument | None = None
-        self._joined_parts: list[object] = []
+        self._merged: OpenApiDocument | None = None
+        self._merged_sources: list[object] = []
 
     async def stop(self) -> None:
         await cancel_tasks(remote.task for remote in self._remotes.values() if remote.task is not None)
@@ -99,8 +101,8 @@ class ApiAggregator:
     # ---- APIServices ----
 
     def set_services(self, services: list[Object]) -> None:
-        """Called with all APIServices after each change: begins to check new ones, and forgets deleted ones."""
-        self._priorities = {GROUP: FIRST}
+        """Receives all APIServices after each change. Starts checking new ones, and stops checking deleted ones."""
+        self._priorities = {GROUP: TOP_PRIORITY}
         wanted: dict[str, Object] = {}
         for service in services:
             spec = service["spec"]
@@ -121,7 +123,7 @@ class ApiAggregator:
                 tls = self._build_tls(name, service["spec"])
                 remote = self._remotes[name] = _Remote(service, tls, before.get(name))
                 remote.task = asyncio.get_running_loop().create_task(
-                    self._check_regularly(name, remote), name=f"API service {name}"
+                    self._check_periodically(name, remote), name=f"API service {name}"
                 )
 
     def _serves(self, spec: Object) -> bool:
@@ -135,8 +137,8 @@ class ApiAggregator:
             log.warning("API service %s: caBundle: %s", name, error)
             return tls_context(certificate=self._certificate)
 
-    async def _check_regularly(self, name: str, remote: _Remote) -> None:
-        """Checks one server regularly, until cancelled."""
+    async def _check_periodically(self, name: str, remote: _Remote) -> None:
+        """Checks the availability of one server periodically, until cancelled."""
         described: list[Object] | None = None
         while True:
             try:
@@ -153,8 +155,8 @@ class ApiAggregator:
                 log.warning("API service %s: %s", name, error)
             except Exception:
                 log.exception("API service %s", name)
-            is_well = remote.availability is not None and remote.availability.is_available
-            await asyncio.sleep(CHECK_S if is_well else RETRY_S)
+            is_available_now = remote.availability is not None and remote.availability.is_available
+            await asyncio.sleep(CHECK_S if is_available_now else RETRY_S)
 
     async def _read_openapi(self, remote: _Remote) -> None:
         """Reads the server's OpenAPI documents, which most small servers do not have."""
@@ -185,13 +187,14 @@ class ApiAggregator:
     # ---- requests ----
 
     async def serve(self, request: Request, own: Serve) -> Response | None:
-        """Serves a request for no resource of this server. Returns None if `own`, the handler of its documents, must
-        serve it.
+        """Serves a request that is not for a resource of this server.
+
+        Returns None if `own`, the handler of the local discovery and OpenAPI documents, must serve it.
         """
         extensions = [remote.describe() for remote in self._remotes.values() if not self._serves(remote.spec)]
         if not extensions:
             return None
-        match [part for part in request.path.split("/") if part]:
+        match [segment for segment in request.path.split("/") if segment]:
             case ["apis"] if "APIGroupDiscoveryList" in request.headers.get("accept", ""):
                 document = add_discovery(await _read(own, "/apis", AGGREGATED_MEDIA_TYPE), extensions, self._priorities)
                 return Response(200, {"Content-Type": AGGREGATED_MEDIA_TYPE, "Vary": "Accept"}, encode(document))
@@ -205,7 +208,7 @@ class ApiAggregator:
                 document = add_openapi_index(await _read(own, "/openapi/v3"), extensions)
                 return Response(200, {"Content-Type": _JSON, "Vary": "Accept"}, encode(document))
             case ["openapi", "v2"] if any(each.openapi for each in extensions):
-                return openapi_v2_response(request, await self._join_openapi(own, extensions))
+                return openapi_v2_response(request, await self._merge_openapi(own, extensions))
             case ["apis", group, version, *_] | ["openapi", "v3", "apis", group, version]:
                 remote = self._remotes.get(f"{version}.{group}")
                 return None if remote is None else await self._proxy(request, remote)
@@ -214,19 +217,19 @@ class ApiAggregator:
     async def _list_groups(self, own: Serve, extensions: list[Extension]) -> Object:
         return add_groups(await _read(own, "/apis"), extensions, self._priorities)
 
-    async def _join_openapi(self, own: Serve, extensions: list[Extension]) -> OpenApiDocument:
-        """The OpenAPI v2 documents of all servers in one. They are large, so the result is kept until one of them changes."""
-        ours = (await _get(own, "/openapi/v2")).body
-        parts: list[object] = [ours, *(each.openapi for each in extensions)]
-        if len(parts) != len(self._joined_parts) or any(map(operator.is_not, parts, self._joined_parts)):
-            body = encode(add_openapi(orjson.loads(ours), extensions))
-            self._joined = OpenApiDocument(body, sha512(body).hexdigest().upper(), [])
-            self._joined_parts = parts
-        assert self._joined is not None
-        return self._joined
+    async def _merge_openapi(self, own: Serve, extensions: list[Extension]) -> OpenApiDocument:
+        """Merges the OpenAPI v2 documents of all servers. They are large, so the result is cached until one changes."""
+        local = (await _get(own, "/openapi/v2")).body
+        sources: list[object] = [local, *(each.openapi for each in extensions)]
+        if len(sources) != len(self._merged_sources) or any(map(operator.is_not, sources, self._merged_sources)):
+            body = encode(add_openapi(orjson.loads(local), extensions))
+            self._merged = OpenApiDocument(body, sha512(body).hexdigest().upper(), [])
+            self._merged_sources = sources
+        assert self._merged is not None
+        return self._merged
 
     async def _proxy(self, request: Request, remote: _Remote) -> Response:
-        if _UNCLEAR.search(request.path) or "#" in request.url:
+        if _AMBIGUOUS_PATH.search(request.path) or "#" in request.url:
             raise no_such_resource()
         if remote.availability is None or not remote.availability.is_available:
             return text_response("service unavailable\n", 503)
@@ -237,7 +240,7 @@ class ApiAggregator:
             return text_response("service unavailable\n", 503)
         from apiserver.server.http import forward  # imported lazily, because aiohttp takes 0.2 s to load
 
-        return await forward(request, upstream, request.url, _name_user(request.user), remote.tls)
+        return await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
 
 
 async def _get(own: Serve, path: str, accept: str = _JSON) -> Response:
@@ -249,8 +252,8 @@ async def _read(own: Serve, path: str, accept: str = _JSON) -> Object:
     return document
 
 
-def _name_user(user: User) -> list[tuple[str, str]]:
-    """The front-proxy headers that identify the user to an extension server."""
+def _front_proxy_headers(user: User) -> list[tuple[str, str]]:
+    """Returns the front-proxy headers that identify the user to an extension server."""
     headers = [("X-Remote-User", user.name), *(("X-Remote-Group", group) for group in user.groups)]
     if user.uid:
         headers.append(("X-Remote-Uid", user.uid))

@@ -1,6 +1,6 @@
 """Checks whether an aggregated API server is available: it must respond to discovery of its group version.
 
-Upstream: kube-aggregator, pkg/controllers/status/remote.
+Upstream: kube-aggregator/pkg/controllers/status/remote.
 """
 
 from __future__ import annotations
@@ -18,11 +18,15 @@ from apiserver.server.registry import Registry
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session
 
 TIMEOUT_S = 5.0
-CHECKER = {"X-Remote-User": "system:kube-aggregator", "X-Remote-Group": "system:masters", "Accept": "application/json"}
+CHECK_HEADERS = {
+    "X-Remote-User": "system:kube-aggregator",
+    "X-Remote-Group": "system:masters",
+    "Accept": "application/json",
+}
 
 
 class Availability(NamedTuple):
-    """The result of a check: the condition Available, and the entries of the APIResourceList; None if that is not valid."""
+    """The result of a check: the Available condition, and the entries of the APIResourceList (None if invalid)."""
 
     is_available: bool
     reason: str
@@ -31,21 +35,21 @@ class Availability(NamedTuple):
 
 
 async def check(registry: Registry, addresses: ServiceAddresses, spec: Object, tls: SSLContext) -> Availability:
-    """Checks the server of an APIService. spec: that of the APIService."""
+    """Checks the server of the APIService with this spec."""
     namespace, name = spec["service"]["namespace"], spec["service"]["name"]
-    port, where = spec["service"].get("port", 443), f'service/{name} in "{namespace}"'
+    port, subject = spec["service"].get("port", 443), f'service/{name} in "{namespace}"'
     if addresses.find_named(namespace, name) is None:
         service = await registry.find_known("services", namespace, name)
         if service is None:
-            return Availability(False, "ServiceNotFound", f"{where} is not present")
+            return Availability(False, "ServiceNotFound", f"{subject} is not present")
         ports = {each["port"]: each.get("name", "") for each in service["spec"].get("ports") or ()}
         if port not in ports and service["spec"].get("type") != "ExternalName":
-            return Availability(False, "ServicePortError", f"{where} is not listening on port {port}")
+            return Availability(False, "ServicePortError", f"{subject} is not listening on port {port}")
     try:
         upstream = await addresses.resolve(namespace, name, port)
     except StatusError:
-        why = f'endpointslices for {where} have no addresses with port name "{ports[port]}"'
-        return Availability(False, "MissingEndpoints", why)
+        message = f'endpointslices for {subject} have no addresses with port name "{ports[port]}"'
+        return Availability(False, "MissingEndpoints", message)
     url = f"{upstream.url}/apis/{spec['group']}/{spec['version']}"
     try:
         found = await read_json(upstream, f"/apis/{spec['group']}/{spec['version']}", tls)
@@ -55,7 +59,10 @@ async def check(registry: Registry, addresses: ServiceAddresses, spec: Object, t
 
 
 async def read_json(upstream: Upstream, path: str, tls: SSLContext) -> Any:
-    """GET as an administrator. Returns None for a response that is not JSON. Raises ConnectionError, with Go's error message."""
+    """Sends a GET as an administrator. Returns the decoded body, or None if it is not JSON.
+
+    Raises ConnectionError with Go's error message.
+    """
     import aiohttp  # imported lazily, because it takes 0.2 s to load
 
     url = f"{upstream.url}{path}"
@@ -63,7 +70,7 @@ async def read_json(upstream: Upstream, path: str, tls: SSLContext) -> Any:
         async with (
             asyncio.timeout(TIMEOUT_S),
             open_session(upstream, tls) as session,
-            session.get(url, headers=CHECKER, allow_redirects=False) as response,
+            session.get(url, headers=CHECK_HEADERS, allow_redirects=False) as response,
         ):
             if not 200 <= response.status < 300:
                 raise ConnectionError(f"bad status from {url}: {response.status}")
@@ -71,7 +78,7 @@ async def read_json(upstream: Upstream, path: str, tls: SSLContext) -> Any:
     except orjson.JSONDecodeError:
         return None
     except TimeoutError as error:
-        why = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
-        raise ConnectionError(f'Get "{url}": {why}') from error
+        message = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
+        raise ConnectionError(f'Get "{url}": {message}') from error
     except aiohttp.ClientError as error:
         raise ConnectionError(f'Get "{url}": {error}') from error

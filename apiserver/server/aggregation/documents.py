@@ -1,7 +1,8 @@
 """Pure functions that merge the resources of aggregated API servers into discovery and OpenAPI documents.
 
 A group version whose server is unavailable stays in the documents, so that clients can report it as missing.
-Upstream: kube-aggregator, pkg/apiserver (handler_apis.go, handler_discovery.go).
+
+Upstream: kube-aggregator/pkg/apiserver (handler_apis.go, handler_discovery.go).
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from apiserver.objects.protobuf import encode_openapi_v2
 
 
 class Extension(NamedTuple):
-    """A group version of another server."""
+    """A group version of an extension API server."""
 
     group: str
     version: str
@@ -29,7 +30,7 @@ class Extension(NamedTuple):
 
 
 def add_groups(document: Object, extensions: Sequence[Extension], priorities: Mapping[str, int]) -> Object:
-    """Adds the groups of other servers to an APIGroupList. priorities: of groups; those with higher ones come first."""
+    """Adds the groups of extension servers to an APIGroupList, sorted by descending group priority."""
     groups = {group["name"]: group for group in document["groups"]}
     for group in dict.fromkeys(each.group for each in extensions):
         versions = list((groups.get(group) or {}).get("versions") or ())
@@ -50,7 +51,7 @@ def _sorted(groups: Mapping[str, Object], priorities: Mapping[str, int]) -> list
 
 
 def add_discovery(document: Object, extensions: Sequence[Extension], priorities: Mapping[str, int]) -> Object:
-    """Adds the resources of other servers to the APIGroupDiscoveryList of all named groups."""
+    """Adds the resources of extension servers to the APIGroupDiscoveryList of all named groups."""
     groups = {group["metadata"]["name"]: group for group in document["items"]}
     known = {(each.group, each.version): each.resources for each in extensions}
     for group in dict.fromkeys(each.group for each in extensions):
@@ -66,7 +67,7 @@ def add_discovery(document: Object, extensions: Sequence[Extension], priorities:
 
 
 def add_openapi_index(document: Object, extensions: Iterable[Extension]) -> Object:
-    """Adds the documents of other servers to the index of /openapi/v3."""
+    """Adds the documents of extension servers to the index of /openapi/v3."""
     paths = {
         f"apis/{each.group}/{each.version}": {"serverRelativeURL": each.openapi_url}
         for each in extensions
@@ -76,7 +77,7 @@ def add_openapi_index(document: Object, extensions: Iterable[Extension]) -> Obje
 
 
 def add_openapi(document: Object, extensions: Iterable[Extension]) -> Object:
-    """Adds other servers to an OpenAPI v2 document. Of two CRDs with the same name, this server's is kept."""
+    """Merges extension servers into an OpenAPI v2 document. If two schemas have the same name, the local one wins."""
     paths, definitions = dict(document["paths"]), dict(document["definitions"])
     for each in extensions:
         own = f"/apis/{each.group}/{each.version}/"
@@ -86,11 +87,14 @@ def add_openapi(document: Object, extensions: Iterable[Extension]) -> Object:
     return {**document, "paths": paths, "definitions": definitions}
 
 
-# Documents of other servers -------------------------------------------------------------------------------------------
+# Documents of extension servers -------------------------------------------------------------------------------------------
 
 
 def read_resources(found: Any) -> list[Object] | None:
-    """The entries of an APIResourceList. None for anything else: one faulty server must not break the documents of all."""
+    """Returns the entries of an APIResourceList, or None if it is invalid.
+
+    One faulty server must not break discovery for all.
+    """
     entries = found.get("resources") if isinstance(found, dict) else None
     if not isinstance(entries, list):
         return None
@@ -102,18 +106,21 @@ def read_resources(found: Any) -> list[Object] | None:
 
 
 def find_openapi_url(index: Any, path: str) -> str:
-    """The URL of a document in the index of /openapi/v3; "" if there is none."""
+    """Returns the URL of a document in the index of /openapi/v3; "" if there is none."""
     for key in ("paths", path, "serverRelativeURL"):
         index = index.get(key) if isinstance(index, dict) else None
     return index if isinstance(index, str) else ""
 
 
 def read_openapi(found: Any) -> Object | None:
-    """An OpenAPI v2 document; None if it is something else, or cannot be encoded in protobuf, which some clients ask for."""
+    """Returns `found` if it is an OpenAPI v2 document, otherwise None.
+
+    The document must be encodable in protobuf, which some clients request.
+    """
     if not isinstance(found, dict) or not all(isinstance(found.get(key), dict) for key in ("paths", "definitions")):
         return None
     try:
         encode_openapi_v2(found)
-    except Exception:  # a value of the wrong type, somewhere
+    except Exception:  # a value has the wrong type
         return None
     return found

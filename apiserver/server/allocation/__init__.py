@@ -3,6 +3,8 @@
 services      reserves both before a Service is stored, and releases what it no longer uses
 cluster_ips   one IPAddress object for each IP in use
 node_ports    a bitmap of the ports in use, kept in the store
+
+Upstream: pkg/registry/core/service.
 """
 
 from apiserver.server.allocation.services import ServiceAllocator, ServiceRanges

@@ -25,16 +25,16 @@ EPOCH = "1970-01-01T00:00:00Z"
 GRACE_S = 60
 """The grace period before `repair` deletes an unused address: another server may be about to store its Service."""
 MAX_PROBES = 1 << 16
-"""After this many addresses that are in use, a network counts as full."""
+"""The number of allocated addresses to probe before a network counts as full."""
 
 
 class AddressTakenError(Exception):
     """A requested address is in use or outside of the networks; the message says which."""
 
 
-def ip_version(text: str) -> int:
-    """4 or 6; 0 for a string that is not a valid IP address."""
-    return 0 if ip_problem(text) else parse_ip(text).version
+def ip_version(ip: str) -> int:
+    """Returns 4 or 6, or 0 for a string that is not a valid IP address."""
+    return 0 if ip_problem(ip) else parse_ip(ip).version
 
 
 class ClusterIpAllocator:
@@ -49,25 +49,25 @@ class ClusterIpAllocator:
         return self._registry.store(self._resource("ipaddresses"))
 
     async def _networks(self, version: int) -> list[Network]:
-        """The networks of one IP version: the configured one, then those of ServiceCIDR objects."""
+        """Returns the networks of one IP version: the configured one, then those of ServiceCIDR objects."""
         found = [network for network in self.networks if network.version == version]
         for cidrs in (await self._registry.cache(self._resource("servicecidrs"))).objects():
             if cidrs["metadata"].get("deletionTimestamp"):
                 continue
-            for text in (cidrs.get("spec") or {}).get("cidrs") or ():
-                network = ipaddress.ip_network(text, strict=False)
+            for cidr in (cidrs.get("spec") or {}).get("cidrs") or ():
+                network = ipaddress.ip_network(cidr, strict=False)
                 if network.version == version and network not in found:
                     found.append(network)
         return found
 
-    async def allocate(self, service: Object, text: str, dry_run: bool) -> str:
+    async def allocate(self, service: Object, ip: str, dry_run: bool) -> str:
         """Allocates the address that a service requests. Returns its canonical form. Raises AddressTakenError."""
-        address = ipaddress.ip_address(text)
+        address = ipaddress.ip_address(ip)
         networks = await self._networks(address.version)
         if not any(address in network for network in networks):
             ranges = ", ".join(str(network) for network in networks) or "none"
             raise AddressTakenError(
-                f"the provided IP ({text}) is not in the valid range. The range of valid IPs is {ranges}"
+                f"the provided IP ({ip}) is not in the valid range. The range of valid IPs is {ranges}"
             )
         if not await self._create(service, str(address), dry_run):
             raise AddressTakenError("provided IP is already allocated")
@@ -87,25 +87,25 @@ class ClusterIpAllocator:
             size = network.num_addresses - (2 if version == 4 else 1)
             start = zlib.crc32(seed.encode()) % max(size, 1)
             for step in range(min(size, MAX_PROBES)):
-                text = str(network[1 + (start + step) % size])
-                if cache.find("", text) is None and await self._create(service, text, False):
-                    return text
+                ip = str(network[1 + (start + step) % size])
+                if cache.find("", ip) is None and await self._create(service, ip, False):
+                    return ip
         raise internal_error("failed to allocate a serviceIP: range is full")
 
-    async def _create(self, service: Object, text: str, dry_run: bool) -> bool:
+    async def _create(self, service: Object, ip: str, dry_run: bool) -> bool:
         """Creates the IPAddress object. Returns False if it exists."""
         resource, store = self._resource("ipaddresses"), self._store()
         if dry_run:
-            return await store.find("", text) is None
+            return await store.find("", ip) is None
         metadata = service["metadata"]
         address = {
             "kind": "IPAddress",
             "apiVersion": resource.api_version,
             "metadata": {
-                "name": text,
-                "uid": self._registry.new_uid(resource, "", text),
+                "name": ip,
+                "uid": self._registry.new_uid(resource, "", ip),
                 "creationTimestamp": format_time(self._registry.clock.now_s()),
-                "labels": {"ipaddress.kubernetes.io/ip-family": f"IPv{ip_version(text)}", MANAGED_BY: MANAGER},
+                "labels": {"ipaddress.kubernetes.io/ip-family": f"IPv{ip_version(ip)}", MANAGED_BY: MANAGER},
             },
             "spec": {
                 "parentRef": {
@@ -115,12 +115,12 @@ class ClusterIpAllocator:
                 }
             },
         }
-        return await store.create("", text, encode_value(address)) is not None
+        return await store.create("", ip, encode_value(address)) is not None
 
-    async def release(self, text: str, revision: int = 0) -> None:
-        """Deletes the IPAddress object, unless it has finalizers or was written after `revision` (0: whenever it was written)."""
+    async def release(self, ip: str, revision: int = 0) -> None:
+        """Deletes the IPAddress object, unless it has finalizers or was written after a nonzero `revision`."""
         store = self._store()
-        stored = await store.find("", text)
+        stored = await store.find("", ip)
         if stored is None or (revision and stored.revision > revision):
             return
         if not stored.obj["metadata"].get("finalizers"):
@@ -129,15 +129,15 @@ class ClusterIpAllocator:
     async def repair(self, holders: dict[str, Object]) -> None:
         """Creates missing IPAddress objects, and deletes those that no service uses.
 
-        holders: the service of each address in use.
+        `holders` maps each address in use to its Service.
         """
         known = {each.obj["metadata"]["name"]: each.obj for each in (await self._store().list()).items}
-        for text, service in holders.items():
-            if text not in known:
-                await self._create(service, text, False)
-        for text, address in known.items():
+        for ip, service in holders.items():
+            if ip not in known:
+                await self._create(service, ip, False)
+        for ip, address in known.items():
             metadata = address["metadata"]
-            is_ours = (metadata.get("labels") or {}).get(MANAGED_BY) == MANAGER
+            is_managed = (metadata.get("labels") or {}).get(MANAGED_BY) == MANAGER
             age_s = self._registry.clock.now_s() - parse_time(metadata.get("creationTimestamp") or EPOCH)
-            if is_ours and age_s > GRACE_S and text not in holders:
-                await self.release(text)
+            if is_managed and age_s > GRACE_S and ip not in holders:
+                await self.release(ip)

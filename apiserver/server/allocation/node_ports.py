@@ -25,20 +25,20 @@ from apiserver.server.storage import put_if_unchanged, read_with_retries
 from kvcluster.client import Client
 
 KEY = b"/registry/ranges/servicenodeports"
-MAX_TRIES = 100
+MAX_ATTEMPTS = 100
 
 OUT_OF_RANGE = "provided port is not in the valid range. The range of valid ports is {0}-{1}"
 TAKEN = "provided port is already allocated"
 
 FindUsed = Callable[[], Awaitable[Iterable[int]]]
-"""Returns the node ports of all stored services; called if the store has no bitmap."""
+"""A callback that returns the node ports of all stored Services. It is called if the store has no bitmap."""
 
 
 class PortTakenError(Exception):
     """A requested port is in use or outside of the range; the message says which."""
 
-    def __init__(self, port: int, why: str) -> None:
-        super().__init__(why)
+    def __init__(self, port: int, message: str) -> None:
+        super().__init__(message)
         self.port = port
 
 
@@ -48,17 +48,17 @@ class NodePortAllocator:
         self.ports = ports
         self._find_used = find_used
         self._bits = 0
-        self._revision = -1  # of the bitmap; -1: not read yet; 0: the store has none
+        self._revision = -1  # the bitmap's revision; -1 if not read yet, 0 if the store has none
 
     def check_range(self, port: int) -> None:
-        """Raises PortTakenError."""
+        """Raises PortTakenError if the port is outside the range."""
         if port not in self.ports:
             raise PortTakenError(port, OUT_OF_RANGE.format(self.ports[0], self.ports[-1]))
 
     async def allocate(self, wanted: Iterable[int], count: int, seed: str) -> list[int]:
-        """Allocates the `wanted` ports and `count` free ones. Returns the free ones. Raises PortTakenError, 500 for a full range.
+        """Allocates the `wanted` ports and `count` free ones. Returns the free ones.
 
-        seed: a string that determines where in the range the search for free ports starts.
+        `seed` determines where in the range the search starts. Raises PortTakenError, or 500 if the range is full.
         """
         wanted = tuple(dict.fromkeys(wanted))
         for port in wanted:
@@ -66,13 +66,13 @@ class NodePortAllocator:
 
         def change(bits: int) -> tuple[int, list[int]]:
             for port in wanted:
-                if bits >> self._place(port) & 1:
+                if bits >> self._offset(port) & 1:
                     raise PortTakenError(port, TAKEN)
-                bits |= 1 << self._place(port)
-            more = self._choose(bits, count, seed)
-            for port in more:
-                bits |= 1 << self._place(port)
-            return bits, more
+                bits |= 1 << self._offset(port)
+            free_ports = self._choose(bits, count, seed)
+            for port in free_ports:
+                bits |= 1 << self._offset(port)
+            return bits, free_ports
 
         return await self._change(change)
 
@@ -81,7 +81,7 @@ class NodePortAllocator:
         await self._read()
         for port in wanted:
             self.check_range(port)
-            if self._bits >> self._place(port) & 1:
+            if self._bits >> self._offset(port) & 1:
                 raise PortTakenError(port, TAKEN)
 
     async def mark_allocated(self, ports: Iterable[int]) -> None:
@@ -93,7 +93,7 @@ class NodePortAllocator:
         mask = 0
         for port in ports:
             if port in self.ports:
-                mask |= 1 << self._place(port)
+                mask |= 1 << self._offset(port)
         return mask
 
     async def release(self, ports: Iterable[int]) -> None:
@@ -101,26 +101,26 @@ class NodePortAllocator:
         if mask:
             await self._change(lambda bits: (bits & ~mask, []))
 
-    def _place(self, port: int) -> int:
+    def _offset(self, port: int) -> int:
         return port - self.ports[0]
 
     def _choose(self, bits: int, count: int, seed: str) -> list[int]:
-        """The first free ports after a position that depends on the seed, so that the order of creations matters little."""
+        """Returns the first free ports after an offset derived from the seed, so that creation order matters little."""
         size = len(self.ports)
         start = zlib.crc32(seed.encode()) % size
-        places = ((start + step) % size for step in range(size))
-        chosen = [self.ports[place] for place in islice((each for each in places if not bits >> each & 1), count)]
+        offsets = ((start + step) % size for step in range(size))
+        chosen = [self.ports[offset] for offset in islice((each for each in offsets if not bits >> each & 1), count)]
         if len(chosen) < count:
             raise internal_error("failed to allocate a nodePort: range is full")
         return chosen
 
     async def _change(self, change: Callable[[int], tuple[int, list[int]]]) -> list[int]:
-        """Stores the bits that `change` returns for the newest ones; calls it again if another server has written meanwhile."""
+        """Applies `change` to the latest bitmap and stores the result. Retries if another server has written first."""
         if self._revision < 0:
             await self._read()
-        for _ in range(MAX_TRIES):
+        for _ in range(MAX_ATTEMPTS):
             try:
-                bits, more = change(self._bits)
+                bits, free_ports = change(self._bits)
             except (PortTakenError, StatusError):
                 seen = self._revision
                 await self._read()  # another server may have released the port
@@ -128,13 +128,13 @@ class NodePortAllocator:
                     raise
                 continue
             if bits == self._bits:
-                return more
+                return free_ports
             response = await put_if_unchanged(self._kv, KEY, self._encode(bits), mod_revision=self._revision)
             if response.succeeded:
                 self._bits, self._revision = bits, response.revision
-                return more
+                return free_ports
             await self._read()
-        raise internal_error("failed to allocate a nodePort: too many others allocate at the same time")
+        raise internal_error("failed to allocate a nodePort: too many concurrent allocations")
 
     async def _read(self) -> None:
         found = (await read_with_retries(lambda: self._kv.get(KEY))).kv
@@ -156,7 +156,7 @@ class NodePortAllocator:
 
 
 def _decode(value: bytes) -> int:
-    """The bits of a RangeAllocation; 0 for one that cannot be decoded, which the next write replaces."""
+    """Returns the bits of a RangeAllocation; 0 for one that cannot be decoded, which the next write replaces."""
     try:
         return int.from_bytes(b64decode(orjson.loads(value).get("data") or ""), "big")
     except (ValueError, AttributeError):

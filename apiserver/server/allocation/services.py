@@ -42,21 +42,23 @@ from apiserver.server.storage import UNCERTAIN_ERRORS
 from kvcluster.client import Client
 
 DRY_RUN_PORT = 32769
-"""The first node port of a dry run, which takes none."""
+"""The first node port that a dry run reports. A dry run allocates none."""
 
 
 class ServiceRanges(NamedTuple):
-    """The cluster IPs and node ports for services.
+    """The ranges of cluster IPs and node ports for Services.
 
-    networks: one for each IP version, the default one first. node_ports: the first and the last.
+    Attributes:
+        networks: One CIDR for each IP family, the default family first.
+        node_ports: The first and the last port.
     """
 
     networks: tuple[str, ...]
     node_ports: tuple[int, int]
 
     def parsed(self) -> tuple[Network, ...]:
-        """Raises ValueError for an invalid network, and for two networks of one IP version."""
-        found = tuple(ipaddress.ip_network(text) for text in self.networks)
+        """Parses the networks. Raises ValueError for an invalid one, and for two of the same IP family."""
+        found = tuple(ipaddress.ip_network(cidr) for cidr in self.networks)
         if not found or len({network.version for network in found}) != len(found):
             raise ValueError("service networks: one, or one for each IP family")
         return found
@@ -74,7 +76,7 @@ class _Reservation(Reservation):
 
 
 class ServiceAllocator:
-    """Allocates addresses and ports for the registry. storage_prefix: of services."""
+    """Allocates cluster IPs and node ports for the registry. `storage_prefix` is the key prefix of Services."""
 
     storage_prefix = "/registry/services/specs"
 
@@ -98,19 +100,21 @@ class ServiceAllocator:
         except BaseException as error:
             is_unknown = may_be_stored and isinstance(error, (*UNCERTAIN_ERRORS, asyncio.CancelledError))
             if not dry_run and not is_unknown:
-                await self.release_parts(reservation.allocated_addresses, reservation.allocated_ports)
+                await self._release_allocations(reservation.allocated_addresses, reservation.allocated_ports)
             raise
         if reservation.stored_at and not dry_run:
-            await self.release_parts(reservation.unused_addresses, reservation.unused_ports, reservation.stored_at)
+            await self._release_allocations(
+                reservation.unused_addresses, reservation.unused_ports, reservation.stored_at
+            )
         elif not dry_run:
-            await self.release_parts(reservation.allocated_addresses, reservation.allocated_ports)
+            await self._release_allocations(reservation.allocated_addresses, reservation.allocated_ports)
 
     async def release(self, service: Object, revision: int) -> None:
         """Releases the addresses and ports of a service that was deleted at `revision`."""
         spec = service.get("spec") or {}
-        await self.release_parts(_addresses(spec), _port_numbers(spec), revision)
+        await self._release_allocations(_addresses(spec), _port_numbers(spec), revision)
 
-    async def release_parts(self, addresses: Iterable[str], ports: Iterable[int], revision: int = 0) -> None:
+    async def _release_allocations(self, addresses: Iterable[str], ports: Iterable[int], revision: int = 0) -> None:
         """Releases IPs and ports. An IP that was allocated after `revision` belongs to another Service, and is kept."""
         for address in addresses:
             await self._addresses.release(address, revision)
@@ -131,16 +135,16 @@ class ServiceAllocator:
 
     async def _reserve_addresses(self, service: Object, before: Object, reservation: _Reservation) -> None:
         """Reserves the cluster IPs. `before` is the spec of the stored Service, or {}."""
-        spec, had = service["spec"], _addresses(before)
+        spec, old_values = service["spec"], _addresses(before)
         if spec.get("type") == EXTERNAL_NAME:
-            reservation.unused_addresses = had
+            reservation.unused_addresses = old_values
             return
         if spec.get("clusterIPs") and not spec.get("clusterIP"):
-            why = "must be empty when `clusterIP` is not specified"
-            raise _invalid(service, "spec.clusterIPs", spec["clusterIPs"], why)
+            message = "must be empty when `clusterIP` is not specified"
+            raise _invalid(service, "spec.clusterIPs", spec["clusterIPs"], message)
         if _is_headless(spec):
             spec["clusterIP"], spec["clusterIPs"] = HEADLESS, spec.get("clusterIPs") or [HEADLESS]
-            reservation.unused_addresses = had
+            reservation.unused_addresses = old_values
             if spec.get("selector"):
                 self._set_families(service, before)
             else:
@@ -150,53 +154,55 @@ class ServiceAllocator:
         if len(spec["ipFamilies"]) > 2 or any(family not in ("IPv4", "IPv6") for family in spec["ipFamilies"]):
             return  # validation rejects it
         addresses = list(addresses_of(spec))
-        for place, family in enumerate(spec["ipFamilies"]):
-            wanted = addresses[place] if place < len(addresses) else ""
+        for index, family in enumerate(spec["ipFamilies"]):
+            wanted = addresses[index] if index < len(addresses) else ""
             if not wanted:
                 found = await self._addresses.allocate_next(service, int(family[3]), reservation.dry_run)
                 reservation.allocated_addresses.append(found)
-                addresses[place:] = [found]
-            elif wanted not in had:
+                addresses[index:] = [found]
+            elif wanted not in old_values:
                 await self._allocate_address(service, wanted, reservation)
         spec["clusterIP"], spec["clusterIPs"] = addresses[0] if addresses else "", addresses
-        reservation.unused_addresses = [address for address in had if address not in addresses]
+        reservation.unused_addresses = [address for address in old_values if address not in addresses]
 
     def _set_families(self, service: Object, before: Object) -> None:
         """Sets ipFamilies and ipFamilyPolicy. Raises Invalid for a family for which the cluster has no network."""
         spec = service["spec"]
         known = [f"IPv{network.version}" for network in self._addresses.networks]
-        policy, was = spec.get("ipFamilyPolicy", "SingleStack"), before.get("ipFamilyPolicy")
+        policy, old_policy = spec.get("ipFamilyPolicy", "SingleStack"), before.get("ipFamilyPolicy")
         families: list[str] = list(spec.get("ipFamilies") or ())
         addresses = spec.get("clusterIPs") or []
-        if policy == "SingleStack" and was not in (None, "SingleStack") and addresses == before.get("clusterIPs"):
+        if (
+            policy == "SingleStack"
+            and old_policy not in (None, "SingleStack")
+            and addresses == before.get("clusterIPs")
+        ):
             families, addresses = families[:1], addresses[:1]
             spec["clusterIPs"] = addresses
-        for place, address in enumerate(addresses):
-            if place >= len(families) and ip_version(address):
+        for index, address in enumerate(addresses):
+            if index >= len(families) and ip_version(address):
                 family = f"IPv{ip_version(address)}"
                 if family not in known:
-                    why = f"{family} is not configured on this cluster"
-                    raise _invalid(service, f"spec.clusterIPs[{place}]", addresses, why)
+                    message = f"{family} is not configured on this cluster"
+                    raise _invalid(service, f"spec.clusterIPs[{index}]", addresses, message)
                 families.append(family)
         if not families:
             families = known[:1]
         if policy == "SingleStack" and len(families) > 1:
-            why = "must be RequireDualStack or PreferDualStack when multiple 'ipFamilies' are specified"
-            raise _invalid(service, "spec.ipFamilyPolicy", policy, why)
+            message = "must be RequireDualStack or PreferDualStack when multiple 'ipFamilies' are specified"
+            raise _invalid(service, "spec.ipFamilyPolicy", policy, message)
         if policy == "RequireDualStack" and len(known) < 2:
-            why = "this cluster is not configured for dual-stack services"
-            raise _invalid(service, "spec.ipFamilyPolicy", policy, why)
-        for place, family in enumerate(families):
+            message = "this cluster is not configured for dual-stack services"
+            raise _invalid(service, "spec.ipFamilyPolicy", policy, message)
+        for index, family in enumerate(families):
             if family in ("IPv4", "IPv6") and family not in known:
-                raise _invalid(service, f"spec.ipFamilies[{place}]", family, "not configured on this cluster")
+                raise _invalid(service, f"spec.ipFamilies[{index}]", family, "not configured on this cluster")
         if policy in ("PreferDualStack", "RequireDualStack"):
             families += [family for family in known if family not in families]
         spec["ipFamilies"], spec["ipFamilyPolicy"] = families, policy
 
     def _set_headless_families(self, spec: Object) -> None:
-        """Sets the IP families of a headless Service without a selector, whose user-written endpoints may be of any
-        family.
-        """
+        """Sets the IP families of a headless Service without a selector, whose endpoints may be of any family."""
         default = f"IPv{self._addresses.networks[0].version}"
         families = list(spec.get("ipFamilies") or [default])
         policy = spec.get("ipFamilyPolicy")
@@ -204,21 +210,21 @@ class ServiceAllocator:
             families.append("IPv6" if families[0] == "IPv4" else "IPv4")
         spec["ipFamilies"], spec["ipFamilyPolicy"] = families, policy or "RequireDualStack"
 
-    async def _allocate_address(self, service: Object, text: str, reservation: _Reservation) -> None:
+    async def _allocate_address(self, service: Object, ip: str, reservation: _Reservation) -> None:
         """Allocates a requested address. Leaves an invalid one to validation."""
-        if not ip_version(text):
+        if not ip_version(ip):
             return
         try:
-            reservation.allocated_addresses.append(await self._addresses.allocate(service, text, reservation.dry_run))
+            reservation.allocated_addresses.append(await self._addresses.allocate(service, ip, reservation.dry_run))
         except AddressTakenError as error:
-            why = f"failed to allocate IP {text}: {error}"
-            raise _invalid(service, "spec.clusterIPs", service["spec"].get("clusterIPs"), why) from None
+            message = f"failed to allocate IP {ip}: {error}"
+            raise _invalid(service, "spec.clusterIPs", service["spec"].get("clusterIPs"), message) from None
 
     # ---- node ports ----
 
     async def _reserve_ports(self, service: Object, before: Object, reservation: _Reservation) -> None:
-        spec, had = service["spec"], _port_numbers(before)
-        wants = has_node_ports(spec) and (
+        spec, old_values = service["spec"], _port_numbers(before)
+        needs_node_ports = has_node_ports(spec) and (
             spec["type"] == NODE_PORT or spec.get("allocateLoadBalancerNodePorts") is not False
         )
         checks_health = needs_health_port(spec)
@@ -226,8 +232,8 @@ class ServiceAllocator:
             "ports": spec.get("ports") if has_node_ports(spec) else [],
             "healthCheckNodePort": spec.get("healthCheckNodePort") if checks_health else 0,
         }
-        named = [number for number in _port_numbers(usable) if number not in had]
-        needed = _ports_in_need(spec) if wants else []
+        named = [number for number in _port_numbers(usable) if number not in old_values]
+        needed = _ports_to_allocate(spec) if needs_node_ports else []
         needs_health = checks_health and not spec.get("healthCheckNodePort")
         try:
             found = await self._allocate_ports(service, named, len(needed) + needs_health, reservation)
@@ -235,11 +241,11 @@ class ServiceAllocator:
             raise _port_invalid(service, error) from None
         if needs_health:
             spec["healthCheckNodePort"] = found.pop()
-        for (place, same), number in zip(needed, found, strict=True):
-            for index in (place, *same):
+        for (first_index, same), number in zip(needed, found, strict=True):
+            for index in (first_index, *same):
                 spec["ports"][index]["nodePort"] = number
         now = _port_numbers(spec)
-        reservation.unused_ports = [number for number in had if number not in now]
+        reservation.unused_ports = [number for number in old_values if number not in now]
 
     async def _allocate_ports(
         self, service: Object, named: list[int], count: int, reservation: _Reservation
@@ -250,9 +256,9 @@ class ServiceAllocator:
             await self._ports.check_free(named)
             return [DRY_RUN_PORT + step for step in range(count)]
         metadata = service["metadata"]
-        more = await self._ports.allocate(named, count, f"{metadata.get('namespace')}/{metadata.get('name')}")
-        reservation.allocated_ports += [*named, *more]
-        return more
+        free_ports = await self._ports.allocate(named, count, f"{metadata.get('namespace')}/{metadata.get('name')}")
+        reservation.allocated_ports += [*named, *free_ports]
+        return free_ports
 
     async def _find_used_ports(self) -> Iterable[int]:
         return [port for service in await self._list_services() for port in _port_numbers(service.get("spec") or {})]
@@ -263,19 +269,19 @@ def _is_headless(spec: Object) -> bool:
 
 
 def _addresses(spec: Object) -> list[str]:
-    """The cluster IPs of a service."""
+    """Returns the cluster IPs of a service."""
     return [address for address in addresses_of(spec) if address and address != HEADLESS]
 
 
 def _port_numbers(spec: Object) -> list[int]:
-    """The node ports of a service, each once."""
+    """Returns the node ports of a service, each once."""
     found = [port["nodePort"] for port in spec.get("ports") or () if port.get("nodePort")]
     if spec.get("healthCheckNodePort"):
         found.append(spec["healthCheckNodePort"])
     return list(dict.fromkeys(found))
 
 
-def _ports_in_need(spec: Object) -> list[tuple[int, list[int]]]:
+def _ports_to_allocate(spec: Object) -> list[tuple[int, list[int]]]:
     """Indexes of the ports that need a node port, each with the indexes of the same port number for other protocols.
 
     Those share a node port: where one of them has it, it is copied to the others, in place.
@@ -297,8 +303,8 @@ def _ports_in_need(spec: Object) -> list[tuple[int, list[int]]]:
     return list(needed.items())
 
 
-def _invalid(service: Object, field: str, value: Any, why: str) -> StatusError:
-    return invalid("", "Service", service["metadata"].get("name", ""), [invalid_value(field, value, why)])
+def _invalid(service: Object, field: str, value: Any, message: str) -> StatusError:
+    return invalid("", "Service", service["metadata"].get("name", ""), [invalid_value(field, value, message)])
 
 
 def _port_invalid(service: Object, error: PortTakenError) -> StatusError:
@@ -306,5 +312,5 @@ def _port_invalid(service: Object, error: PortTakenError) -> StatusError:
     for index, port in enumerate(spec.get("ports") or ()):
         if port.get("nodePort") == error.port:
             return _invalid(service, f"spec.ports[{index}].nodePort", error.port, str(error))
-    why = f"failed to allocate requested HealthCheck NodePort {error.port}: {error}"
-    return _invalid(service, "spec.healthCheckNodePort", error.port, why)
+    message = f"failed to allocate requested HealthCheck NodePort {error.port}: {error}"
+    return _invalid(service, "spec.healthCheckNodePort", error.port, message)

@@ -1,6 +1,8 @@
 """Wires the components of the API server together, and syncs them with stored roles, webhooks and policies.
 
 Modules are imported on first use.
+
+Upstream: cmd/kube-apiserver/app and pkg/controlplane.
 """
 
 from __future__ import annotations

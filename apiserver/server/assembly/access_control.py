@@ -1,4 +1,7 @@
-"""Builds the authenticator, the authorizer and the administrator's credentials from the configuration."""
+"""Builds the authenticator, the authorizer and the administrator's credentials from the configuration.
+
+Upstream: pkg/kubeapiserver/authenticator and pkg/kubeapiserver/authorizer.
+"""
 
 from __future__ import annotations
 
@@ -46,20 +49,20 @@ def check_access(config: AccessConfig, host: str) -> None:
     if len(set(config.authorization_modes)) != len(config.authorization_modes):
         raise ValueError("authorization modes: each may be named once")
     if config.tls_private_key_file and not config.tls_cert_file:
-        raise ValueError("a TLS private key file goes with a TLS certificate file")
+        raise ValueError("a TLS private key file requires a TLS certificate file")
     if config.requestheader_client_ca_file and not config.serves_tls:
-        raise ValueError("proxies in front of the API server show certificates, so it has to serve TLS")
+        raise ValueError("front proxies authenticate with client certificates, so the API server must serve TLS")
     if not config.service_account_issuers or not all(config.service_account_issuers):
         raise ValueError("a service account issuer may not be empty")
     if not config.is_exposed and not is_loopback(host) and (config.is_open or not config.serves_tls):
         raise ValueError(
-            f"on {host} everybody who reaches this host could do everything, or read the credentials of those who "
-            "may: serve TLS and authorize by RBAC (--tls --authorization-mode RBAC), or say --insecure"
+            f"on {host} anyone who can reach this host would have full access, or could read the credentials of other "
+            "users: serve TLS and authorize by RBAC (--tls --authorization-mode RBAC), or pass --insecure"
         )
 
 
 class AccessControl:
-    """The access control of one server. Works after `start`, which reads the stored roles."""
+    """The authentication and authorization of one server. Call `start` first, which reads the stored roles."""
 
     def __init__(self, config: AccessConfig, registry: Registry) -> None:
         """Raises OSError or ValueError for files that cannot be used."""
@@ -75,7 +78,7 @@ class AccessControl:
         self._registry = registry
         self.authorizer, self._indexes = build_authorizer(config.authorization_modes, registry)
         self._has_roles = "RBAC" in config.authorization_modes and self.authorizer is not ALWAYS_ALLOW
-        self._joins_machines = "Node" in config.authorization_modes
+        self._allows_node_join = "Node" in config.authorization_modes
         self.admin_token = "" if config.is_open else secrets.token_urlsafe(32)
         tokens = load_token_file(config.token_auth_file) if config.token_auth_file else {}
         if self.admin_token:
@@ -100,7 +103,7 @@ class AccessControl:
             anonymous=anonymous,
             is_open=config.is_open,
             proxies=self._proxies,
-            bootstrap=BootstrapTokens(registry.find_known, registry.clock.now_s) if self._joins_machines else None,
+            bootstrap=BootstrapTokens(registry.find_known, registry.clock.now_s) if self._allows_node_join else None,
         )
         self.gate = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
 
@@ -121,9 +124,10 @@ class AccessControl:
         return FrontProxies(authority, config.requestheader_allowed_names, ProxyHeaders(*lowered))
 
     def _key_files(self) -> tuple[str, tuple[str, ...]]:
-        """Files of the key that signs service account tokens, and of further keys that are accepted.
+        """Returns the paths of the signing key for service account tokens, and of further verification keys.
 
-        Without configured keys, a key is kept in the certificate directory. The signing key "" is one in memory.
+        Without configured keys, a key is kept in the certificate directory. The signing key path "" means an in-memory
+        key.
         """
         config = self._config
         signing = config.service_account_signing_key_file
@@ -139,7 +143,7 @@ class AccessControl:
         return signing, config.service_account_key_files
 
     def plugins(self) -> tuple[Plugin, ...]:
-        """Admission plugins that use the authorizer."""
+        """Returns the admission plugins that use the authorizer."""
         allows = self.authorizer.allows
         plugins = (
             node_credentials.build_plugin(allows),
@@ -151,20 +155,20 @@ class AccessControl:
         return *plugins, roles.build_plugin(allows, self.authorizer.rules, self._find_role_rules)
 
     async def _find_role_rules(self, kind: str, namespace: str, name: str) -> list[dict[str, list[str]]] | None:
-        """The stored rules of a Role or ClusterRole; None if there is none."""
+        """Returns the stored rules of a Role or ClusterRole; None if there is none."""
         plural = "clusterroles" if kind == "ClusterRole" else "roles"
         resource = self._registry.catalog.builtin(RBAC_GROUP, "v1", plural)
         stored = await self._registry.store(resource).find("" if kind == "ClusterRole" else namespace, name)
         return None if stored is None else stored.obj.get("rules") or []
 
-    def initial_objects(self, place: ServerNetwork, identity: ServerIdentity) -> Iterator[InitialObject]:
+    def initial_objects(self, network: ServerNetwork, identity: ServerIdentity) -> Iterator[InitialObject]:
         if self._has_roles:
-            yield from initial_roles(for_machines=self._joins_machines)
-        if self._joins_machines and identity.ca:
-            yield from joining_objects(place, identity.ca)
+            yield from initial_roles(for_node_join=self._allows_node_join)
+        if self._allows_node_join and identity.ca:
+            yield from joining_objects(network, identity.ca)
 
     def authentication_data(self, identity: ServerIdentity) -> dict[str, str]:
-        """Which client certificates the server accepts, as kube-controller-manager and extension API servers read it."""
+        """Returns the client certificate settings that kube-controller-manager and extension API servers read."""
         config = self._config
         if config.is_open:
             return {}
@@ -192,7 +196,7 @@ class AccessControl:
             self._proxies.trust_clients(authority)
 
     async def start(self) -> None:
-        """Propagates store errors."""
+        """Starts the authorizer's indexes. Propagates store errors."""
         for index in self._indexes:
             await index.start()
 
@@ -201,7 +205,7 @@ class AccessControl:
             await index.stop()
 
     def credentials(self, identity: ServerIdentity) -> Credentials:
-        """The administrator's credentials: a client certificate if the server can issue one, otherwise a token."""
+        """Returns the administrator's credentials: a client certificate if the server can issue one, otherwise a token."""
         if not identity.authority or self._config.client_ca_file:
             return Credentials(identity.ca, self.admin_token)
         from kvcluster.security.pki import KeyPair, issue_client
@@ -211,7 +215,7 @@ class AccessControl:
         return Credentials(identity.ca, "", admin.certificate, admin.key)
 
     def kubelet_certificate(self, identity: ServerIdentity) -> bytes:
-        """The client certificate and key for kubelets, in PEM; b"" if the server has no CA of its own."""
+        """Returns the client certificate and key for kubelets, in PEM; b"" if the server has no CA of its own."""
         if not identity.authority:
             return b""
         from kvcluster.security.pki import KeyPair, issue_client

@@ -2,6 +2,8 @@
 
 They are written in a few transactions, without admission and validation: a test checks that they are valid. Several servers may
 start on one store at the same time.
+
+Upstream: the post-start hooks in pkg/controlplane and pkg/registry/rbac/rest.
 """
 
 from __future__ import annotations
@@ -22,9 +24,9 @@ TRANSACTION_OPS = 100  # etcd allows 128
 async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObject], service: InitialObject) -> None:
     """Creates or updates all initial objects.
 
-    service: default/kubernetes, which is created like any other service because it needs an address.
+    `service` is default/kubernetes, which is created like any other Service because it needs a cluster IP.
 
-    Raises StatusError and what the store raises.
+    Raises StatusError, and propagates store errors.
     """
     wanted = [(registry.catalog.builtin(initial.group, "v1", initial.plural), initial) for initial in objects]
     exist = await asyncio.gather(*(_update(registry, resource, initial) for resource, initial in wanted))

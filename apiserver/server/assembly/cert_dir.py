@@ -7,6 +7,8 @@
 Existing files are used, and missing ones are generated. The only file that is ever replaced is a serving certificate that
 we generated. If a CA's certificate is there without its key (kubeadm's external CA mode), or the key alone, we generate
 kvcluster-ca.crt and kvcluster-ca.key beside it.
+
+Upstream: the file names are those of kubeadm.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ class CertDir:
         self._path = path
 
     def ca_files(self, name: str = CLUSTER_CA) -> tuple[Path, Path]:
-        """The paths of the certificate and the key of a CA. They need not exist."""
+        """Returns the paths of the certificate and the key of a CA. They need not exist."""
         return self._files(self._ca_name(name))
 
     def find_ca(self, name: str = CLUSTER_CA) -> KeyPair | None:
@@ -50,24 +52,27 @@ class CertDir:
         return self.find_ca(name) or self._write(self._ca_name(name), generate_ca(name))
 
     def users_serving_files(self, ca: KeyPair) -> tuple[Path, Path] | None:
-        """The paths of the serving certificate and its key, if the user has supplied them."""
+        """Returns the paths of the serving certificate and its key, if the user has supplied them."""
         found = self._find(SERVING)
         return None if found is None or is_generated(found, ca) else self._files(SERVING)
 
     def ensure_serving(self, ca: KeyPair, names: Sequence[str]) -> KeyPair:
-        """Returns the serving certificate. It is generated if it is missing, or if ours lacks a name or expires soon."""
+        """Returns the serving certificate. It is generated if it is missing.
+
+        A generated one is also replaced if it lacks a name or expires soon.
+        """
         found = self._find(SERVING)
         if found is not None and (not is_generated(found, ca) or covers(found, names)):
             return found
         return self._write(SERVING, issue_serving(ca, names))
 
     def server_name(self, host: str) -> str:
-        """The tls-server-name for clients of `host`; "" if they need none, or there is no serving certificate."""
+        """Returns the tls-server-name for clients of `host`; "" if they need none, or there is no serving certificate."""
         found = self._find(SERVING)
         return "" if found is None else choose_server_name(found.certificate, host)
 
     def ca_bundle(self, ca: KeyPair) -> bytes:
-        """The certificates that clients have to trust, in PEM: the cluster CA, and those that the user has supplied."""
+        """Returns the certificates that clients have to trust, in PEM: the cluster CA, and those that the user has supplied."""
         certificates = [ca.certificate]
         if files := self.users_serving_files(ca):
             certificates += (read_file(path) for path in (self._files(CLUSTER_CA)[0], files[0]) if path.exists())

@@ -10,7 +10,10 @@ KUBELET_CLIENT_NAME = "kube-apiserver-kubelet-client"
 
 
 class Credentials(NamedTuple):
-    """The credentials in an administrator's kubeconfig; certificates and keys in PEM. Fields may be empty. Never printed."""
+    """The credentials in an administrator's kubeconfig, with certificates and keys in PEM.
+
+    Fields may be empty. `repr` redacts them all.
+    """
 
     ca: bytes = b""
     token: str = ""
@@ -40,4 +43,4 @@ class ServerIdentity(NamedTuple):
     serving: bytes = b""
 
     def __repr__(self) -> str:
-        return "Identity(…)"
+        return "ServerIdentity(…)"

@@ -1,6 +1,8 @@
 """The in-process transport: clients in the server's process call the request pipeline without a socket.
 
 It has the methods that apiserver.client expects of a transport.
+
+Upstream: the loopback client in apiserver/pkg/server, which uses a socket.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ class InProcessResponse(NamedTuple):
 
 
 class InProcessStream:
-    """A watch or a log: `async for line in stream`, lines without their newline."""
+    """A watch or log stream. `async for line in stream` yields lines without their newline."""
 
     def __init__(self, response: Response) -> None:
         self.status = response.status
@@ -60,7 +62,10 @@ class InProcessStream:
 
 
 class SharedWatch(InProcessStream):
-    """A watch that yields the server's own objects; only bookmarks and errors are lines. running: see InProcessTransport."""
+    """A watch that yields the server's own objects. Only bookmarks and errors are encoded as lines.
+
+    `running` is as in InProcessTransport.
+    """
 
     def __init__(self, response: Response, running: asyncio.Event | None) -> None:
         super().__init__(response)
@@ -79,11 +84,13 @@ class SharedWatch(InProcessStream):
 class InProcessTransport:
     """Passes a client's requests to the pipeline.
 
-    user: the user of all requests. loop: the server's; requests from another event loop raise WrongLoopError.
-
-    shares_objects: watches yield the server's own objects, without managedFields, which the client must not change. This saves
-    time and memory for clients that keep a copy of everything. running: while it is not set, new requests and the events of
-    watches wait, as if SIGSTOP had stopped the client.
+    Attributes:
+        pipeline: The server's request pipeline.
+        loop: The server's event loop. Requests from another loop raise WrongLoopError.
+        user: The user of all requests.
+        shares_objects: Whether watches yield the server's own objects, without managedFields. The client must not
+            change them. This saves time and memory for clients that cache everything.
+        running: While this event is not set, new requests and watch events wait, as if SIGSTOP had stopped the client.
     """
 
     pipeline: Pipeline
@@ -132,7 +139,7 @@ class InProcessTransport:
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
     ) -> InProcessResponse:
-        """Raises ServerUnreachableError if the response is cut."""
+        """Sends a request and reads the whole response. Raises ServerUnreachableError if the response is truncated."""
         response = await self._handle(method, path, query, headers, body)
         if response.stream is not None:
             response = response._replace(body=b"".join([lines.data async for lines in read_stream(response.stream)]))

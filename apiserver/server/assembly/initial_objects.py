@@ -5,6 +5,8 @@ priority classes, ServiceCIDR            as kube-apiserver creates them
 endpoints and slice default/kubernetes   the address of this server; bootstrap.py creates the Service
 ConfigMaps in kube-system                which client certificates the server accepts; legacy token tracking
 roles and their bindings                 with RBAC
+
+Upstream: the bootstrap controllers in pkg/controlplane.
 """
 
 from __future__ import annotations
@@ -49,17 +51,21 @@ class ServerNetwork(NamedTuple):
 
     @property
     def service_address(self) -> str:
-        """The address of default/kubernetes: the first of the network, in every cluster."""
+        """The cluster IP of default/kubernetes, which is always the first address of the Service CIDR."""
         return str(ipaddress.ip_network(self.service_networks[0])[1])
 
     @property
     def dns_address(self) -> str:
-        """The address of the Service kube-system/kube-dns: the tenth of the network, in every cluster."""
+        """The cluster IP of kube-system/kube-dns, which is always the tenth address of the Service CIDR."""
         return str(ipaddress.ip_network(self.service_networks[0])[10])
 
 
 class InitialObject(NamedTuple):
-    """An object to create. update: (this object, the stored one) → its new version, or None to keep it; None: always keep it."""
+    """An object to create at startup.
+
+    `update` takes this object and the stored one, and returns the new version, or None to keep the stored one. Without
+    `update`, an existing object is always kept.
+    """
 
     group: str
     plural: str
@@ -67,39 +73,42 @@ class InitialObject(NamedTuple):
     update: Callable[[Object, Object], Object | None] | None = None
 
 
-def initial_objects(place: ServerNetwork, authentication: Mapping[str, str], now: str) -> Iterator[InitialObject]:
-    """All initial objects except roles and the Service. authentication: see AccessControl.authentication_data."""
+def initial_objects(network: ServerNetwork, authentication: Mapping[str, str], now: str) -> Iterator[InitialObject]:
+    """Yields all initial objects except roles and the Service.
+
+    `authentication` is the result of `AccessControl.authentication_data`.
+    """
     for name in NAMESPACES:
         yield InitialObject("", "namespaces", {"metadata": {"name": name}})
     for name in NAMESPACES:
         yield InitialObject("", "serviceaccounts", {"metadata": {"name": "default", "namespace": name}})
-    for name, value, text in PRIORITIES:
-        obj = {"metadata": {"name": name}, "value": value, "description": text}
+    for name, value, description in PRIORITIES:
+        obj = {"metadata": {"name": name}, "value": value, "description": description}
         yield InitialObject("scheduling.k8s.io", "priorityclasses", obj)
-    yield InitialObject("networking.k8s.io", "servicecidrs", _service_cidr(place, now))
-    yield InitialObject("", "endpoints", _endpoints(place), merge)
-    yield InitialObject("discovery.k8s.io", "endpointslices", _endpoint_slice(place), _merge_slice)
+    yield InitialObject("networking.k8s.io", "servicecidrs", _service_cidr(network, now))
+    yield InitialObject("", "endpoints", _endpoints(network), merge)
+    yield InitialObject("discovery.k8s.io", "endpointslices", _endpoint_slice(network), _merge_slice)
     yield InitialObject("", "configmaps", _config_map("extension-apiserver-authentication", authentication), merge)
-    # kube-controller-manager removes tokens in Secrets that have not been used for a year since this day. This server does not
-    # track their use, so it names the day of its latest start.
+    # kube-controller-manager removes tokens in Secrets that have not been used for a year since this date. This server
+    # does not track their use, so it records the date of its latest start.
     tracking = _config_map("kube-apiserver-legacy-service-account-token-tracking", {"since": now.partition("T")[0]})
     yield InitialObject("", "configmaps", tracking, merge)
 
 
-def initial_roles(*, for_machines: bool) -> Iterator[InitialObject]:
-    """The default RBAC objects. `for_machines` adds those that let nodes join with kubeadm."""
-    for obj in build_bootstrap_policy(for_machines=for_machines):
+def initial_roles(*, for_node_join: bool) -> Iterator[InitialObject]:
+    """Yields the default RBAC objects. `for_node_join` adds those that let nodes join with kubeadm."""
+    for obj in build_bootstrap_policy(for_node_join=for_node_join):
         yield InitialObject("rbac.authorization.k8s.io", f"{obj['kind'].lower()}s", obj, reconcile)
 
 
 def merge(wanted: Object, found: Object) -> Object | None:
-    """An update for an InitialObject that keeps what others have added."""
+    """Merges `wanted` into the stored object, keeping additional fields. Returns None if nothing changes."""
     merged: Object = merge_patch(found, {key: value for key, value in wanted.items() if key != "metadata"})
     return None if merged == found else merged
 
 
 def _merge_slice(wanted: Object, found: Object) -> Object | None:
-    """An EndpointSlice of another IP family belongs to another server."""
+    """Merges an EndpointSlice, unless it has another IP family and thus belongs to another server."""
     return merge(wanted, found) if found.get("addressType") == wanted["addressType"] else None
 
 
@@ -111,38 +120,38 @@ def _config_map(name: str, data: Mapping[str, str]) -> Object:
     return {"metadata": {"name": name, "namespace": "kube-system"}, "data": dict(data)}
 
 
-def _service_cidr(place: ServerNetwork, now: str) -> Object:
+def _service_cidr(network: ServerNetwork, now: str) -> Object:
     ready = {
         "type": "Ready", "status": "True", "lastTransitionTime": now, "reason": "",
         "message": "Kubernetes default Service CIDR is ready",
     }  # fmt: skip
-    spec = {"cidrs": list(place.service_networks)}
+    spec = {"cidrs": list(network.service_networks)}
     return {"metadata": {"name": "kubernetes"}, "spec": spec, "status": {"conditions": [ready]}}
 
 
-def kubernetes_service(place: ServerNetwork) -> InitialObject:
+def kubernetes_service(network: ServerNetwork) -> InitialObject:
     labels = {"component": "apiserver", "provider": "kubernetes"}
     port = {
-        "name": place.port_name, "port": place.service_port, "protocol": "TCP", "targetPort": place.port,
+        "name": network.port_name, "port": network.service_port, "protocol": "TCP", "targetPort": network.port,
     }  # fmt: skip
-    spec = {"clusterIP": place.service_address, "ports": [port], "type": "ClusterIP", "sessionAffinity": "None"}
+    spec = {"clusterIP": network.service_address, "ports": [port], "type": "ClusterIP", "sessionAffinity": "None"}
     metadata = {"name": "kubernetes", "namespace": "default", "labels": labels}
     return InitialObject("", "services", {"metadata": metadata, "spec": spec}, _merge_ports)
 
 
-def _endpoints(place: ServerNetwork) -> Object:
+def _endpoints(network: ServerNetwork) -> Object:
     labels = {"endpointslice.kubernetes.io/skip-mirror": "true"}
-    port = {"name": place.port_name, "port": place.port, "protocol": "TCP"}
-    subset = {"addresses": [{"ip": place.host}], "ports": [port]}
+    port = {"name": network.port_name, "port": network.port, "protocol": "TCP"}
+    subset = {"addresses": [{"ip": network.host}], "ports": [port]}
     metadata = {"name": "kubernetes", "namespace": "default", "labels": labels}
     return {"metadata": metadata, "subsets": [subset]}
 
 
-def _endpoint_slice(place: ServerNetwork) -> Object:
+def _endpoint_slice(network: ServerNetwork) -> Object:
     labels = {"kubernetes.io/service-name": "kubernetes"}
     return {
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},
-        "addressType": "IPv6" if ":" in place.host else "IPv4",
-        "endpoints": [{"addresses": [place.host], "conditions": {"ready": True}}],
-        "ports": [{"name": place.port_name, "port": place.port, "protocol": "TCP"}],
+        "addressType": "IPv6" if ":" in network.host else "IPv4",
+        "endpoints": [{"addresses": [network.host], "conditions": {"ready": True}}],
+        "ports": [{"name": network.port_name, "port": network.port, "protocol": "TCP"}],
     }

@@ -1,10 +1,12 @@
 """The objects that `kubeadm join` needs: cluster-info, the kubelet configuration, and the RBAC rules for them.
 
-    cluster-info, in kube-public    the address and the CA; everybody may read it, and tokens sign it
+    cluster-info, in kube-public    the address and the CA; world-readable, and tokens sign it
     kubeadm-config, kubelet-config  read with a bootstrap token
     roles and bindings              the section "joining" of auth/bootstrap_policy.json
 
 The objects are those that `kubeadm init phase bootstrap-token` and `upload-config` create, without default values.
+
+Upstream: cmd/kubeadm/app/phases/bootstraptoken and cmd/kubeadm/app/phases/uploadconfig.
 """
 
 from __future__ import annotations
@@ -20,19 +22,19 @@ from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwo
 POD_NETWORK = "10.128.0.0/9"
 
 
-def joining_objects(place: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
+def joining_objects(network: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
     """Yields the objects. `ca` is the CA that signed the serving certificate, in PEM."""
-    host = f"[{place.host}]" if ":" in place.host else place.host
-    server = {"certificate-authority-data": b64encode(ca).decode(), "server": f"https://{host}:{place.port}"}
+    host = f"[{network.host}]" if ":" in network.host else network.host
+    server = {"certificate-authority-data": b64encode(ca).decode(), "server": f"https://{host}:{network.port}"}
     kubeconfig = {"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": server}]}
     networking = {
-        "dnsDomain": "cluster.local", "podSubnet": POD_NETWORK, "serviceSubnet": ",".join(place.service_networks)
+        "dnsDomain": "cluster.local", "podSubnet": POD_NETWORK, "serviceSubnet": ",".join(network.service_networks)
     }  # fmt: skip
     cluster = {
         "apiVersion": "kubeadm.k8s.io/v1beta4",
         "kind": "ClusterConfiguration",
         "clusterName": "kubernetes",
-        "controlPlaneEndpoint": f"{host}:{place.port}",
+        "controlPlaneEndpoint": f"{host}:{network.port}",
         "kubernetesVersion": f"v{KUBERNETES_VERSION}",
         "networking": networking,
     }
@@ -45,7 +47,7 @@ def joining_objects(place: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
             "x509": {"clientCAFile": "/etc/kubernetes/pki/ca.crt"},
         },
         "authorization": {"mode": "Webhook"},
-        "clusterDNS": [place.dns_address],
+        "clusterDNS": [network.dns_address],
         "clusterDomain": "cluster.local",
         "rotateCertificates": True,
         "staticPodPath": "/etc/kubernetes/manifests",

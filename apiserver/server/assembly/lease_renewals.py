@@ -15,7 +15,7 @@ from apiserver.server.registry import Registry, write_as
 from apiserver.server.storage import Replacement
 
 LEASES = "coordination.k8s.io", "v1", "leases"
-MAX_TOGETHER = 128
+MAX_BATCH_SIZE = 128
 """etcd's limit for the operations of a transaction (--max-txn-ops)."""
 
 
@@ -24,7 +24,7 @@ async def renew_leases(
 ) -> set[str]:
     """Sets `renewTime` of these Leases to the current time. Returns the names of those that were renewed.
 
-    user, user_agent: the author of the writes of this task. Raises the errors of the store.
+    The writes of this task are attributed to `user` and `user_agent`. Propagates store errors.
     """
     resource = registry.catalog.builtin(*LEASES)
     if registry.has_steps(UPDATE, resource):
@@ -39,17 +39,20 @@ async def renew_leases(
             changes[name] = stored, renewed
     write_as(user, user_agent)
     done: set[str] = set()
-    for begin in range(0, len(changes), MAX_TOGETHER):
-        some = list(changes)[begin : begin + MAX_TOGETHER]
-        (first, value), *others = (changes[name] for name in some)
-        also = [Replacement(stored.key, renewed, stored.revision) for stored, renewed in others]
+    for offset in range(0, len(changes), MAX_BATCH_SIZE):
+        batch = list(changes)[offset : offset + MAX_BATCH_SIZE]
+        (first, value), *remaining = (changes[name] for name in batch)
+        also = [Replacement(stored.key, renewed, stored.revision) for stored, renewed in remaining]
         if await store.replace(first, value, also=also) is not None:
-            done.update(some)
+            done.update(batch)
     return done
 
 
 def _renewal(manager: str, now_s: float) -> Callable[[bytes], bytes]:
-    """Returns a function that renews an encoded Lease; it returns b"" if others own fields of it. Decoding would cost more."""
+    """Returns a function that renews an encoded Lease without the cost of decoding it.
+
+    That function returns b"" if another field manager owns fields of the Lease.
+    """
     owner = (
         f'"managedFields":[{{"manager":"{manager}","operation":"Update","apiVersion":"{LEASES[0]}/{LEASES[1]}","time":'
     )

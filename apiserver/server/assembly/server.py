@@ -1,6 +1,8 @@
 """ApiServer: wires together the registry, access control, the HTTP server, custom resources and compaction.
 
-start: bind ─▶ bootstrap ─▶ list ─▶ serve            stop: watches end ─▶ sockets close ─▶ caches stop
+start: bind ─▶ bootstrap ─▶ list ─▶ serve            stop: close watches ─▶ close sockets ─▶ stop caches
+
+Upstream: apiserver/pkg/server (GenericAPIServer) and pkg/controlplane.
 """
 
 from __future__ import annotations
@@ -36,8 +38,8 @@ from apiserver.server.configuration import (
     build_policy_plugins,
 )
 from apiserver.server.http import Extension, InFlight, Interceptor, Pipeline, Request, Response, Serve
-from apiserver.server.registry import Registry, limit_regularly
-from apiserver.server.storage import compact_regularly
+from apiserver.server.registry import Registry, limit_periodically
+from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, build_handlers, socket_of
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client
@@ -63,8 +65,9 @@ CERTIFICATE_CHECK_S = 10.0
 
 
 class ApiServer:
-    """An API server. `kv` is a client of the store, which the caller closes. Raises ValueError or OSError for bad
-    settings.
+    """An API server. `kv` is a client of the store, which the caller closes.
+
+    Raises ValueError or OSError for invalid settings.
     """
 
     def __init__(
@@ -76,7 +79,7 @@ class ApiServer:
         self._catalog = kinds
         check_access(config.access, config.host)
         self.registry = Registry(kinds, kv, clock or SystemClock(), seed=config.seed, lifetime_s=config.event_ttl_s)
-        """Reads and writes the server's objects without HTTP."""
+        """The registry, which reads and writes the server's objects without HTTP."""
         ranges = ServiceRanges(config.service_networks, config.node_ports)
         self._services = ServiceAllocator(self.registry, kv, ranges)
         self.service_addresses = ServiceAddresses(self.registry, socket_of)
@@ -100,14 +103,14 @@ class ApiServer:
         self._custom = CustomResources(self.registry, kinds)
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
-        """Serves requests below /kvcluster/, which inspect and control the cluster that this server belongs to."""
+        """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""
         self._pipeline: Pipeline | None = None
         self._interceptor: Interceptor | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self.web: HttpServer | None = None
-        """The connections of clients; None before the first one."""
+        """The HTTP server; None before the first connection."""
         self._listener: asyncio.Server | None = None
-        self._chores: list[asyncio.Task[None]] = []
+        self._background_tasks: list[asyncio.Task[None]] = []
         self._audit_policy: AuditPolicy | None = None
         self._auditor: Auditor | None = None
         if config.audit.log_path:
@@ -126,7 +129,7 @@ class ApiServer:
 
     @property
     def interceptor(self) -> Interceptor | None:
-        """Sees every request, from sockets and from this process. It may be set and removed while the server runs."""
+        """The interceptor of all requests, over sockets and in-process. It may change while the server runs."""
         return self._interceptor
 
     @interceptor.setter
@@ -136,7 +139,10 @@ class ApiServer:
             self._pipeline.interceptor = interceptor
 
     async def start(self) -> None:
-        """Raises OSError where the port is taken, StatusError and store errors where the store cannot be used."""
+        """Binds the port, creates the initial objects and starts serving.
+
+        Raises OSError if the port is in use, and StatusError or a store error if the store cannot be used.
+        """
         config = self._config
         self._loop = asyncio.get_running_loop()
         listening = _bind(config.host, config.port)
@@ -146,9 +152,9 @@ class ApiServer:
 
                 self._auditor = Auditor(self._audit_policy, LogFile(config.audit), self.registry.clock)
             host, port = listening.getsockname()[:2]
-            reached = WILDCARDS.get(host, host)
-            place = ServerNetwork(reached, port, config.access.serves_tls, config.service_networks)
-            tls = self._build_tls(place)
+            advertised = WILDCARDS.get(host, host)
+            network = ServerNetwork(advertised, port, config.access.serves_tls, config.service_networks)
+            tls = self._build_tls(network)
             scheme = "http" if tls is None else "https"
             self._aggregator = ApiAggregator(self.registry, self.service_addresses, self._identity.proxy)
             kubelets = Kubelets(
@@ -162,11 +168,11 @@ class ApiServer:
             )  # fmt: skip
             self._access.trust_clients(self._identity.client_ca)
             now = format_time(self.registry.clock.now_s())
-            objects = initial_objects(place, self._access.authentication_data(self._identity), now)
+            objects = initial_objects(network, self._access.authentication_data(self._identity), now)
             await self._services.repair()
             await bootstrap(
-                self.registry, self._kv, (*objects, *self._access.initial_objects(place, self._identity)),
-                kubernetes_service(place),
+                self.registry, self._kv, (*objects, *self._access.initial_objects(network, self._identity)),
+                kubernetes_service(network),
             )  # fmt: skip
             # All watch caches start before the first request: a watch that follows a list needs the cache to be as old as the
             # list.
@@ -182,13 +188,13 @@ class ApiServer:
             listening.close()
             await self.stop()
             raise
-        self._url = f"{scheme}://[{reached}]:{port}" if ":" in reached else f"{scheme}://{reached}:{port}"
+        self._url = f"{scheme}://[{advertised}]:{port}" if ":" in advertised else f"{scheme}://{advertised}:{port}"
         if tls is not None:
-            self._begin(self._check_certificates(tls), "certificates")
+            self._start_task(self._check_certificates(tls), "certificates")
         if config.compaction_interval_s:
-            forget = self.registry.forget_changes
-            self._begin(compact_regularly(self._kv, config.compaction_interval_s, forget), "compaction")
-        self._begin(limit_regularly(self.registry, self._kv, config.max_events), "old events")
+            on_compacted = self.registry.evict_changes
+            self._start_task(compact_periodically(self._kv, config.compaction_interval_s, on_compacted), "compaction")
+        self._start_task(limit_periodically(self.registry, self._kv, config.max_events), "old events")
 
     async def _serve_extensions(self, request: Request, serve: Serve) -> Response | None:
         """Serves requests for aggregated API groups, and for the cluster's control endpoints."""
@@ -197,12 +203,14 @@ class ApiServer:
         assert self._aggregator is not None
         return await self._aggregator.serve(request, serve)
 
-    def _begin(self, job: Coroutine[Any, Any, None], name: str) -> None:
+    def _start_task(self, job: Coroutine[Any, Any, None], name: str) -> None:
         """Runs a task in the background until `stop`."""
-        self._chores.append(asyncio.get_running_loop().create_task(job, name=name))
+        self._background_tasks.append(asyncio.get_running_loop().create_task(job, name=name))
 
     def _connect(self) -> asyncio.BaseProtocol:
-        """The protocol object of a new connection. The first one creates the HTTP server, which many clusters never need."""
+        """Returns the protocol for a new connection. The first call creates the HTTP server, which many clusters never
+        need.
+        """
         if self.web is None:
             from apiserver.server.http import HttpServer
 
@@ -211,11 +219,11 @@ class ApiServer:
         return self.web()
 
     def sign_account_token(self, account: dict[str, Any], secret_name: str) -> str:
-        """The token for a secret of type kubernetes.io/service-account-token."""
+        """Returns the token for a secret of type kubernetes.io/service-account-token."""
         return issue_for_secret(self._access.gate.accounts.keys, account, secret_name)
 
     def signing(self) -> tuple[bytes, bytes]:
-        """The (certificate, private key) of the CA that signs CSRs, in PEM.
+        """Returns the (certificate, private key) of the CA that signs CSRs, in PEM.
 
         It is the server's own CA, or without TLS one that is created now. Raises LookupError if the serving certificate
         comes from a file.
@@ -223,13 +231,13 @@ class ApiServer:
         if self._signing is None:
             if self._config.access.serves_tls:
                 if not self._identity.authority:
-                    raise LookupError("the API server has no authority of its own")
+                    raise LookupError("the API server has no CA of its own")
                 self._signing = self._identity.authority, self._identity.authority_key
             else:
                 from kvcluster.security.pki import make_authority
 
-                made = make_authority()
-                self._signing = made.certificate, made.key
+                ca = make_authority()
+                self._signing = ca.certificate, ca.key
         return self._signing
 
     @property
@@ -239,9 +247,7 @@ class ApiServer:
 
     @cached_property
     def credentials(self) -> Credentials:
-        """The credentials for the administrator's kubeconfig; with TLS, they are created on demand. Call it after
-        `start`.
-        """
+        """The credentials for the administrator's kubeconfig; with TLS, created on demand. Use it after `start`."""
         credentials = self._access.credentials(self._identity)
         if not self._identity.serving:
             return credentials
@@ -250,25 +256,25 @@ class ApiServer:
         host = urlsplit(self._url).hostname or ""
         return credentials._replace(server_name=choose_server_name(self._identity.serving, host))
 
-    def _build_tls(self, place: ServerNetwork) -> Any:
+    def _build_tls(self, network: ServerNetwork) -> Any:
         """Builds the TLS settings. Returns None for plain HTTP."""
         if not self._config.access.serves_tls:
             return None
         from apiserver.server.assembly.tls import ApiServerTls
 
-        tls = ApiServerTls(self._config.access, self._config.host, place.service_address)
+        tls = ApiServerTls(self._config.access, self._config.host, network.service_address)
         self._identity = tls.identity
         return tls
 
     async def _check_certificates(self, tls: Any) -> None:
         while True:
             await asyncio.sleep(CERTIFICATE_CHECK_S)
-            why = tls.check_files()
-            if why:
-                log.warning("the serving certificate was not read again: %s", why)
+            error = tls.check_files()
+            if error:
+                log.warning("the serving certificate was not reloaded: %s", error)
 
     async def _is_store_up(self) -> bool:
-        """Whether the store serves reads and writes. With an alarm or a full disk, it still serves reads."""
+        """Returns whether the store serves reads and writes. With an alarm or a full disk, it still serves reads."""
         try:
             async with asyncio.timeout(STORE_CHECK_S):
                 await self._kv.get(b"/registry/health")
@@ -287,16 +293,16 @@ class ApiServer:
     async def renew_leases(self, namespace: str, names: Iterable[str], user_agent: str) -> set[str]:
         """Renews many Leases at once, for nodes in this process. Returns the names of the renewed ones.
 
-        The others need a request each: see lease_renewals.py. With an audit log, that is every one.
+        The remaining Leases need a request each (see lease_renewals.py). With an audit log, all of them do.
         """
         if self._auditor is not None:
             return set()
         return await renew_leases(self.registry, namespace, names, LOOPBACK_USER.name, user_agent)
 
     async def stop(self) -> None:
-        """Ends watches and closes connections. Safe to call twice, and after a start that failed."""
-        chores, self._chores = self._chores, []
-        await cancel_tasks(chores)
+        """Terminates watches and closes connections. It is idempotent, and safe to call after a failed start."""
+        tasks, self._background_tasks = self._background_tasks, []
+        await cancel_tasks(tasks)
         await self._access.stop()
         if self._listener is not None:
             self._listener.close()

@@ -10,6 +10,8 @@ and outside the cluster. Another CA (front-proxy-ca) signs its client certificat
 
 Client certificates are optional: a token is enough. A certificate that the CA did not sign fails the handshake.
 HTTP/1.1 is the only protocol.
+
+Upstream: apiserver/pkg/server/dynamiccertificates and apiserver/pkg/server/options/serving.go.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ class ApiServerTls:
     """The certificates and TLS settings of a server. `context` is the SSLContext of the listening socket."""
 
     def __init__(self, config: AccessConfig, host: str, service_address: str = "10.96.0.1") -> None:
-        """`service_address` is the cluster IP of kubernetes.default.
+        """Loads or generates the certificates. `service_address` is the cluster IP of kubernetes.default.
 
         Raises OSError, PkiError or ssl.SSLError for files that cannot be used.
         """
@@ -51,7 +53,7 @@ class ApiServerTls:
         if config.tls_cert_file:
             self._files = config.tls_cert_file, config.tls_private_key_file or config.tls_cert_file
             pem, _ = map(read_file, self._files)
-            ca = _public_part(pem)
+            ca = _certificates_only(pem)
         elif cert_dir is None:
             authority = generate_ca()
             ca, serving = authority.certificate, issue_serving(authority, _serving_names(host, service_address))
@@ -65,8 +67,8 @@ class ApiServerTls:
         if config.client_ca_file:
             client_ca = read_file(config.client_ca_file)
         served = read_file(self._files[0]) if self._files else serving.certificate if serving else b""
-        self.identity = ServerIdentity(ca, _public_part(client_ca), *(authority or ()))
-        self.identity = self.identity._replace(serving=_public_part(served))
+        self.identity = ServerIdentity(ca, _certificates_only(client_ca), *(authority or ()))
+        self.identity = self.identity._replace(serving=_certificates_only(served))
         if not config.requestheader_client_ca_file:
             proxies = cert_dir.ensure_ca(FRONT_PROXY_CA) if cert_dir else generate_ca(FRONT_PROXY_CA)
             proxy = issue_client(proxies, PROXY_NAME)
@@ -81,25 +83,25 @@ class ApiServerTls:
         proxy_ca = b""
         if config.requestheader_client_ca_file:
             proxy_ca = read_file(config.requestheader_client_ca_file)
-        for file, believed in ((config.client_ca_file, client_ca), (config.requestheader_client_ca_file, proxy_ca)):
-            if believed:
+        for file, trusted in ((config.client_ca_file, client_ca), (config.requestheader_client_ca_file, proxy_ca)):
+            if trusted:
                 self.context.verify_mode = ssl.CERT_OPTIONAL
                 try:
-                    load_ca_bundle(self.context, believed)
+                    load_ca_bundle(self.context, trusted)
                 except ValueError as error:
                     raise OSError(f"{file}: not certificates in PEM: {error}") from error
-        self._stamp = self._look()
+        self._mtimes = self._read_mtimes()
 
-    def _look(self) -> tuple[int, ...]:
+    def _read_mtimes(self) -> tuple[int, ...]:
         return tuple(os.stat(file).st_mtime_ns for file in self._files or ())
 
     def check_files(self) -> str:
         """Loads certificates whose files have changed. Returns the error if that fails; the old ones are then kept."""
         try:
-            stamp = self._look()
-            if stamp == self._stamp or self._files is None:
+            mtimes = self._read_mtimes()
+            if mtimes == self._mtimes or self._files is None:
                 return ""
-            self._stamp = stamp
+            self._mtimes = mtimes
             scratch = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             scratch.load_cert_chain(*self._files)  # raises if certificate and key do not match
             self.context.load_cert_chain(*self._files)
@@ -108,8 +110,8 @@ class ApiServerTls:
         return ""
 
 
-def _public_part(pem: bytes) -> bytes:
-    """The certificates of a file, which are published in ConfigMaps. The file may also contain a private key."""
+def _certificates_only(pem: bytes) -> bytes:
+    """Returns the certificates of a file, which are published in ConfigMaps. The file may also contain a private key."""
     return b"".join(split_certificates(pem))
 
 
@@ -119,7 +121,7 @@ def _serving_names(host: str, service_address: str) -> list[str]:
 
 
 def _own_addresses() -> list[str]:
-    """The addresses that the hostname resolves to."""
+    """Returns the addresses that the hostname resolves to."""
     try:
         found = socket.getaddrinfo(socket.gethostname(), None, type=socket.SOCK_STREAM)
     except OSError:

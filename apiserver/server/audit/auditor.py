@@ -1,8 +1,8 @@
 """Emits the audit events of each request: one for each stage that the policy does not omit.
 
     RequestReceived     when the user is known
-    ResponseStarted     when a watch, a log or another long response begins
-    ResponseComplete    at the end
+    ResponseStarted     when a watch, a log or another long response starts
+    ResponseComplete    when the response is complete
 
 An event has the fields of audit.k8s.io/v1. It contains the request's body from the level Request on. Only RequestResponse adds
 the response's body, and so the contents of Secrets that are read. Requests of the cluster's own components are logged too.
@@ -66,7 +66,7 @@ class Auditor:
             return response._replace(headers=headers)
         if request.info.is_long_running:
             entry.log(STARTED, response)
-        if response.stream is None:  # the server does not see the end of an upgraded connection
+        if response.stream is None:  # the server does not see when an upgraded connection closes
             entry.log(COMPLETE, response)
             return response._replace(headers=headers)
         return response._replace(headers=headers, stream=_AuditedStream(response.stream, entry, response))
@@ -75,12 +75,12 @@ class Auditor:
         return self._clock.now_s()
 
     def write(self, event: Object) -> None:
-        """Logs an event. All events of one turn of the event loop are written together."""
+        """Logs an event. All events of one iteration of the event loop are written together."""
         if not self._lines:
             asyncio.get_running_loop().call_soon(self._flush)
         try:
             line = orjson.dumps(event, option=orjson.OPT_APPEND_NEWLINE)
-        except TypeError:  # a body has more levels than orjson can write
+        except TypeError:  # a body is nested too deeply for orjson
             event = {name: value for name, value in event.items() if name not in ("requestObject", "responseObject")}
             line = orjson.dumps(event, option=orjson.OPT_APPEND_NEWLINE)
         self._lines.append(line)
@@ -96,7 +96,9 @@ class Auditor:
 
 
 async def _find_user(request: Request) -> User:
-    """The user before impersonation; without a name if the credentials are wrong, for which the request is rejected later."""
+    """Returns the user before impersonation. The name is empty if the credentials are invalid, which causes a 401
+    later.
+    """
     if request.user is ANONYMOUS_USER:
         try:
             request.user = await request.gate.authenticator.authenticate(request.headers, request.certificate)
@@ -142,7 +144,7 @@ class _Entry:
             event["objectRef"] = _reference(request)
         if stage != RECEIVED:
             event["responseStatus"] = _status(response)
-            sent = self._read(request.body, request.headers.get("content-type", "")) if request.body else None
+            sent = self._decode_body(request.body, request.headers.get("content-type", "")) if request.body else None
             if request.info.verb == "create" and isinstance(sent, dict) and not request.info.name:
                 metadata = sent.get("metadata")
                 name = metadata.get("name") if isinstance(metadata, dict) else None
@@ -150,15 +152,17 @@ class _Entry:
             if rule.level >= REQUEST:
                 event["requestObject"] = sent
             if rule.level >= REQUEST_RESPONSE and response is not None and response.stream is None:
-                event["responseObject"] = self._read(response.whole_body, response.headers.get("Content-Type", ""))
+                event["responseObject"] = self._decode_body(
+                    response.whole_body, response.headers.get("Content-Type", "")
+                )
         event["requestReceivedTimestamp"] = self._received
         event["stageTimestamp"] = format_micro_time(self._auditor.now_s())
         if request.annotations:
             event["annotations"] = request.annotations
         self._auditor.write({name: value for name, value in event.items() if value is not None})
 
-    def _read(self, body: bytes, media_type: str) -> Any:
-        """A decoded body; None if it is not an object, such as the text of a log."""
+    def _decode_body(self, body: bytes, media_type: str) -> Any:
+        """Decodes a body. Returns None if it is not an object, for example a container log."""
         try:
             found = decode_content(body, media_type)
         except Exception:  # the server has rejected such a body already
@@ -172,7 +176,7 @@ class _Entry:
 
 
 class _AuditedStream:
-    """A BodyStream whose end is logged."""
+    """A BodyStream that logs ResponseComplete when it is closed."""
 
     def __init__(self, stream: BodyStream, entry: _Entry, response: Response) -> None:
         self._stream = stream

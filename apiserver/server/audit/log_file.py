@@ -1,8 +1,8 @@
 """The audit log file, with rotation. A thread writes to it, so that a slow disk does not delay requests.
 
-When the file would exceed `max_size_mb`, it is renamed to NAME-TIME.EXT, and a new one is begun. Old files above `max_backups` or
-`max_age_days` are deleted. If the disk is full, events are lost, and the server's log reports it once.
-Source of names and limits: kube-apiserver's --audit-log-* flags.
+When the file would exceed `max_size_mb`, it is renamed to NAME-TIME.EXT, and a new one is opened. Old files above
+`max_backups` or `max_age_days` are deleted. If the disk is full, events are lost, and the server's log reports it once.
+The names and limits follow kube-apiserver's --audit-log-* flags.
 
 Upstream: apiserver/plugin/pkg/audit/log.
 """
@@ -23,10 +23,10 @@ from kvcluster.process.private_dir import keep_private
 
 log = logging.getLogger(__name__)
 
-MAX_WAITING_BYTES = 64 * 1024 * 1024
-"""Limit of the lines that wait for a slow disk; further ones are lost."""
+MAX_BUFFERED_BYTES = 64 * 1024 * 1024
+"""The maximum size of the lines that are buffered for a slow disk. Further lines are dropped."""
 _STAMP_GLOB = "0000-00-00T00-00-00.000000".replace("0", "[0-9]")
-"""Matches the time in the names of rotated logs, and none of the user's files beside them."""
+"""A glob for the timestamp in the names of rotated logs. It matches none of the user's files."""
 DAY_S = 86_400
 
 
@@ -38,7 +38,7 @@ class LogFile:
         self._path = None if config.log_path == "-" else Path(config.log_path)
         self._file: BinaryIO = sys.stdout.buffer
         self._size = 0
-        self._taken_bytes = 0
+        self._queued_bytes = 0
         self._done_bytes = 0  # written only by the thread
         self._is_failing = False
         self._writer = ThreadPoolExecutor(1, "audit")
@@ -47,14 +47,14 @@ class LogFile:
 
     def write(self, lines: bytes) -> None:
         """Queues complete lines, and returns at once."""
-        if self._taken_bytes + len(lines) - self._done_bytes > MAX_WAITING_BYTES:
+        if self._queued_bytes + len(lines) - self._done_bytes > MAX_BUFFERED_BYTES:
             self._fail("the disk is too slow")
             return
-        self._taken_bytes += len(lines)
-        self._writer.submit(self._append, lines).add_done_callback(self._note)
+        self._queued_bytes += len(lines)
+        self._writer.submit(self._append, lines).add_done_callback(self._on_written)
 
     def close(self) -> None:
-        """Returns when everything is written."""
+        """Flushes the queued lines and closes the file."""
         self._writer.shutdown()
         if self._path is not None:
             self._file.close()
@@ -85,9 +85,9 @@ class LogFile:
     def _rotate(self, path: Path) -> None:
         self._file.close()
         stamp = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")
-        full = path.with_name(f"{path.stem}-{stamp}{path.suffix}")
-        keep_private(full)
-        path.rename(full)
+        backup = path.with_name(f"{path.stem}-{stamp}{path.suffix}")
+        keep_private(backup)
+        path.rename(backup)
         self._open(path)
         old = sorted(
             path.parent.glob(f"{glob.escape(path.stem)}-{_STAMP_GLOB}{glob.escape(path.suffix)}"), reverse=True
@@ -99,12 +99,12 @@ class LogFile:
 
     # ---- failures ----
 
-    def _note(self, done: Future[int]) -> None:
+    def _on_written(self, done: Future[int]) -> None:
         error = done.exception()
         if error is not None:
             self._fail(str(error))
 
-    def _fail(self, why: str) -> None:
+    def _fail(self, reason: str) -> None:
         if not self._is_failing:
             self._is_failing = True
-            log.error("audit log: events are lost: %s", why)
+            log.error("audit log: events are lost: %s", reason)

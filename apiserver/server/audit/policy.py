@@ -1,7 +1,8 @@
 """Parses an audit policy (audit.k8s.io/v1, kind Policy), which selects the requests to log and their level.
 
 The first rule that matches a request applies; a request that no rule matches is not logged.
-Source of the rules: kube-apiserver, apiserver/pkg/audit/policy (checker.go) and apis/audit/validation.
+
+Upstream: apiserver/pkg/audit/policy/checker.go and apiserver/pkg/apis/audit/validation.
 """
 
 from __future__ import annotations
@@ -27,16 +28,16 @@ _POLICY = ("apiVersion", "kind", "metadata", "rules", "omitStages", "omitManaged
 
 
 class AuditPolicyError(ValueError):
-    """The policy is invalid; the message says where."""
+    """The policy is invalid. The message names the field."""
 
 
 class GroupResources(NamedTuple):
     """Resources of one API group."""
 
     group: str
-    # "pods", "pods/log", "pods/*", "*/scale" or "*"; (): the whole group.
+    # Patterns such as "pods", "pods/log", "pods/*", "*/scale" or "*". Empty means the whole group.
     resources: tuple[str, ...]
-    # Names of objects; (): any name.
+    # The object names. Empty means any name.
     names: tuple[str, ...]
 
     def covers(self, request: Request) -> bool:
@@ -47,13 +48,13 @@ class GroupResources(NamedTuple):
             return True
         if self.names and info.name not in self.names:
             return False
-        whole = f"{info.resource}/{info.subresource}" if info.subresource else info.resource
-        known = {whole, "*", f"{info.resource}/*", f"*/{info.subresource}" if info.subresource else "*"}
+        combined = f"{info.resource}/{info.subresource}" if info.subresource else info.resource
+        known = {combined, "*", f"{info.resource}/*", f"*/{info.subresource}" if info.subresource else "*"}
         return not known.isdisjoint(self.resources)
 
 
 class AuditRule(NamedTuple):
-    """Which requests to log, and how much of them. An empty field matches every request."""
+    """A rule that selects requests and their audit level. An empty field matches every request."""
 
     # The index in LEVELS.
     level: int
@@ -88,19 +89,19 @@ def _covers_path(pattern: str, path: str) -> bool:
     return path.startswith(pattern[:-1]) if pattern.endswith("*") else path == pattern
 
 
-_NOTHING = AuditRule(0)
+_NO_AUDIT = AuditRule(0)
 
 
 class AuditPolicy(NamedTuple):
     rules: tuple[AuditRule, ...]
 
     def find(self, request: Request, user: User) -> AuditRule:
-        """The first rule that covers the request; one of level None if there is none."""
-        return next((rule for rule in self.rules if rule.covers(request, user)), _NOTHING)
+        """Returns the first rule that matches the request, or a rule of level None."""
+        return next((rule for rule in self.rules if rule.covers(request, user)), _NO_AUDIT)
 
 
 def load_policy(path: str) -> AuditPolicy:
-    """Raises AuditPolicyError, which names the file."""
+    """Loads a policy file. Raises AuditPolicyError, which names the file."""
     if not path:
         raise AuditPolicyError("--audit-log-path needs --audit-policy-file: without a policy nothing would be logged")
     try:
@@ -115,7 +116,7 @@ def load_policy(path: str) -> AuditPolicy:
 
 
 def parse_policy(document: Any) -> AuditPolicy:
-    """Raises AuditPolicyError."""
+    """Parses a policy document. Raises AuditPolicyError."""
     policy = _fields(document, _POLICY, "the policy")
     if (policy.get("apiVersion"), policy.get("kind")) != (API_VERSION, "Policy"):
         raise AuditPolicyError(f"expected apiVersion {API_VERSION} and kind Policy")
@@ -125,71 +126,75 @@ def parse_policy(document: Any) -> AuditPolicy:
     stages = _strings(policy, "omitStages", "omitStages", STAGES)
     omits_managed_fields = _flag(policy, "omitManagedFields", False, "omitManagedFields")
     return AuditPolicy(
-        tuple(_parse_rule(rule, f"rules[{at}]", stages, omits_managed_fields) for at, rule in enumerate(rules))
+        tuple(_parse_rule(rule, f"rules[{index}]", stages, omits_managed_fields) for index, rule in enumerate(rules))
     )
 
 
-def _parse_rule(document: Any, where: str, stages: tuple[str, ...], omits_managed_fields: bool) -> AuditRule:
-    rule = _fields(document, _RULE, where)
+def _parse_rule(document: Any, field_path: str, stages: tuple[str, ...], omits_managed_fields: bool) -> AuditRule:
+    rule = _fields(document, _RULE, field_path)
     level = rule.get("level")
     if level not in LEVELS:
-        raise AuditPolicyError(f"{where}.level: {level!r} is not one of {', '.join(LEVELS)}")
-    known = {name: _strings(rule, name, f"{where}.{name}", STAGES if name == "omitStages" else ()) for name in _LISTS}
+        raise AuditPolicyError(f"{field_path}.level: {level!r} is not one of {', '.join(LEVELS)}")
+    known = {
+        name: _strings(rule, name, f"{field_path}.{name}", STAGES if name == "omitStages" else ()) for name in _LISTS
+    }
     resources = rule.get("resources") or []
     if not isinstance(resources, list):
-        raise AuditPolicyError(f"{where}.resources: expected a list")
+        raise AuditPolicyError(f"{field_path}.resources: expected a list")
     paths = known["nonResourceURLs"]
     if paths and (resources or known["namespaces"]):
-        raise AuditPolicyError(f"{where}.nonResourceURLs: a rule is for resources or for other URLs, not for both")
+        raise AuditPolicyError(f"{field_path}.nonResourceURLs: a rule is for resources or for other URLs, not for both")
     for path in paths:
         if path != "*" and (not path.startswith("/") or "*" in path[:-1]):
-            raise AuditPolicyError(f"{where}.nonResourceURLs: {path!r} has to begin with /, and * may only be its end")
+            raise AuditPolicyError(
+                f"{field_path}.nonResourceURLs: {path!r} has to begin with /, and * may only be its end"
+            )
     return AuditRule(
         LEVELS.index(level),
         known["users"],
         known["userGroups"],
         known["verbs"],
-        tuple(_parse_resource(each, f"{where}.resources[{at}]") for at, each in enumerate(resources)),
+        tuple(_parse_resource(each, f"{field_path}.resources[{index}]") for index, each in enumerate(resources)),
         known["namespaces"],
         paths,
         frozenset((*stages, *known["omitStages"])),
-        _flag(rule, "omitManagedFields", omits_managed_fields, f"{where}.omitManagedFields"),
+        _flag(rule, "omitManagedFields", omits_managed_fields, f"{field_path}.omitManagedFields"),
     )
 
 
-def _parse_resource(document: Any, where: str) -> GroupResources:
-    found = _fields(document, ("group", "resources", "resourceNames"), where)
+def _parse_resource(document: Any, field_path: str) -> GroupResources:
+    found = _fields(document, ("group", "resources", "resourceNames"), field_path)
     group = found.get("group") or ""
     if not isinstance(group, str) or "/" in group:
-        raise AuditPolicyError(f"{where}.group: {group!r} is not the name of an API group; leave out its version")
-    resources = _strings(found, "resources", f"{where}.resources")
-    names = _strings(found, "resourceNames", f"{where}.resourceNames")
+        raise AuditPolicyError(f"{field_path}.group: {group!r} is not the name of an API group; leave out its version")
+    resources = _strings(found, "resources", f"{field_path}.resources")
+    names = _strings(found, "resourceNames", f"{field_path}.resourceNames")
     if names and not resources:
-        raise AuditPolicyError(f"{where}.resourceNames: needs at least one resource")
+        raise AuditPolicyError(f"{field_path}.resourceNames: needs at least one resource")
     return GroupResources(group, resources, names)
 
 
-def _fields(document: Any, known: Iterable[str], where: str) -> dict[str, Any]:
+def _fields(document: Any, known: Iterable[str], field_path: str) -> dict[str, Any]:
     if not isinstance(document, dict):
-        raise AuditPolicyError(f"{where}: expected a map")
+        raise AuditPolicyError(f"{field_path}: expected a map")
     unknown = [str(name) for name in document if name not in known]
     if unknown:
-        raise AuditPolicyError(f"{where}: unknown field {', '.join(unknown)}")
+        raise AuditPolicyError(f"{field_path}: unknown field {', '.join(unknown)}")
     return document
 
 
-def _strings(document: dict[str, Any], name: str, where: str, allowed: tuple[str, ...] = ()) -> tuple[str, ...]:
+def _strings(document: dict[str, Any], name: str, field_path: str, allowed: tuple[str, ...] = ()) -> tuple[str, ...]:
     values = document.get(name) or []
     if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
-        raise AuditPolicyError(f"{where}: expected a list of strings")
-    wrong = [value for value in values if allowed and value not in allowed]
-    if wrong:
-        raise AuditPolicyError(f"{where}: {wrong[0]!r} is not one of {', '.join(allowed)}")
+        raise AuditPolicyError(f"{field_path}: expected a list of strings")
+    invalid = [value for value in values if allowed and value not in allowed]
+    if invalid:
+        raise AuditPolicyError(f"{field_path}: {invalid[0]!r} is not one of {', '.join(allowed)}")
     return tuple(values)
 
 
-def _flag(document: dict[str, Any], name: str, default: bool, where: str) -> bool:
+def _flag(document: dict[str, Any], name: str, default: bool, field_path: str) -> bool:
     value = document.get(name)
     if value is not None and not isinstance(value, bool):
-        raise AuditPolicyError(f"{where}: expected true or false")
+        raise AuditPolicyError(f"{field_path}: expected true or false")
     return default if value is None else value

@@ -1,4 +1,7 @@
-"""Authentication and authorization: tokens, certificates, service accounts and RBAC, without HTTP or the store."""
+"""Authentication and authorization: tokens, certificates, service accounts and RBAC, without HTTP or the store.
+
+Upstream: apiserver/pkg/authentication, apiserver/pkg/authorization and plugin/pkg/auth.
+"""
 
 from __future__ import annotations
 

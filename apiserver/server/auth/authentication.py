@@ -3,7 +3,7 @@
     front proxy → client certificate → static token → service account token → bootstrap token → anonymous
 
 Invalid tokens lead to 401; only requests without a token are anonymous. A server without access control (`is_open`: plain HTTP on
-a loopback address) treats everybody as UNSECURED_USER, even with an unknown token, but still checks service account tokens.
+a loopback address) treats every client as UNSECURED_USER, even with an unknown token, but still checks service account tokens.
 Tokens are never logged.
 
 Upstream: pkg/kubeapiserver/authenticator.
@@ -30,7 +30,7 @@ MAX_CERTIFICATES = 1024
 """Maximum number of client certificates that are cached with their users."""
 
 BEARER_PROTOCOL = "base64url.bearer.authorization.k8s.io."
-"""WebSocket clients in browsers cannot send an Authorization header, so they send the token as the name of a protocol."""
+"""The prefix of the WebSocket subprotocol that carries a token. Browsers cannot send an Authorization header."""
 
 INVALID_BEARER = "invalid bearer token"
 
@@ -44,14 +44,15 @@ class TokenResult(NamedTuple):
 
 
 class Authenticator:
-    """Finds the user of each request.
+    """Authenticates requests.
 
-    tokens     static tokens, with their users
-    accounts   verifies service account tokens
-    anonymous  accept requests without credentials, as system:anonymous
-    is_open    treat everybody as UNSECURED_USER
-    proxies    the front proxies that may pass users in headers; None: no proxy
-    bootstrap  verifies the bootstrap tokens of joining nodes; None: they are not accepted
+    Args:
+        tokens: The static tokens, with their users.
+        accounts: The verifier of service account tokens.
+        anonymous: Whether to accept requests without credentials, as system:anonymous.
+        is_open: Whether to treat every client as UNSECURED_USER.
+        proxies: The front proxies that may pass users in headers, or None.
+        bootstrap: The verifier of bootstrap tokens, or None to reject them.
     """
 
     def __init__(
@@ -77,14 +78,14 @@ class Authenticator:
     async def authenticate(self, headers: Mapping[str, str], certificate: bytes = b"") -> User:
         """Returns the user. Raises StatusError Unauthorized.
 
-        headers: with lower-case names. certificate: the client's certificate (DER), already verified by TLS.
+        Header names are in lower case. `certificate` is the client certificate (DER), already verified by TLS.
         """
         return self.find_user(headers, certificate) or await self._authenticate_account(find_bearer(headers))
 
     def find_user(self, headers: Mapping[str, str], certificate: bytes) -> User | None:
-        """Like `authenticate`, but returns None for a token that has to be verified."""
+        """Authenticates synchronously. Returns None for a token that needs verification by `authenticate`."""
         if certificate:
-            user = self._find_certified(headers, certificate)
+            user = self._find_certificate_user(headers, certificate)
             if user is not None:
                 return user
         token = find_bearer(headers)
@@ -96,17 +97,17 @@ class Authenticator:
             return ANONYMOUS_USER
         raise unauthorized()
 
-    def _find_certified(self, headers: Mapping[str, str], der: bytes) -> User | None:
+    def _find_certificate_user(self, headers: Mapping[str, str], der: bytes) -> User | None:
         if self._proxies is not None:
             user = self._proxies.find_user(headers, der)
             if user is not None:
                 return with_authenticated(user)
-            if not self._proxies.is_clients(der):
+            if not self._proxies.is_client_certificate(der):
                 return None
         return _read_certificate(der)
 
     async def _authenticate_account(self, token: str) -> User:
-        if self._accounts.is_ours(token):
+        if self._accounts.has_known_issuer(token):
             try:
                 return (await self._accounts.verify(token, self._accounts.audiences)).user
             except InvalidTokenError:
@@ -119,7 +120,7 @@ class Authenticator:
         return user
 
     async def review(self, token: str, audiences: Sequence[str] = ()) -> TokenResult:
-        """Verifies a token for a TokenReview. audiences: the token has to be for one of them; default: the API server's."""
+        """Verifies a token for a TokenReview. It must be valid for one of `audiences`, by default the API server's."""
         own = self._accounts.audiences
         wanted = tuple(audiences) or own
         user = self._tokens.get(token)
@@ -128,7 +129,7 @@ class Authenticator:
         if user is not None:
             common = tuple(each for each in wanted if each in own)
             return TokenResult(user, common) if common else TokenResult(None)
-        if not self._accounts.is_ours(token):
+        if not self._accounts.has_known_issuer(token):
             return TokenResult(None, error=INVALID_BEARER)
         try:
             verified = await self._accounts.verify(token, wanted)
@@ -138,7 +139,10 @@ class Authenticator:
 
 
 class AuthChain(NamedTuple):
-    """How a server authenticates and authorizes requests. accounts: issues tokens. is_open: requests need no credentials."""
+    """The authenticator and authorizer of a server.
+
+    `accounts` issues service account tokens. With `is_open`, requests need no credentials.
+    """
 
     authenticator: Authenticator
     authorizer: Authorizer
@@ -156,30 +160,30 @@ def _read_certificate(der: bytes) -> User | None:
 
 
 def find_bearer(headers: Mapping[str, str]) -> str:
-    """The bearer token of a request; "" if there is none."""
+    """Returns the bearer token of a request; "" if there is none."""
     authorization = headers.get("authorization")
     if authorization:
-        parts = authorization.split()
-        return parts[1] if len(parts) >= 2 and parts[0].lower() == "bearer" else ""
+        fields = authorization.split()
+        return fields[1] if len(fields) >= 2 and fields[0].lower() == "bearer" else ""
     protocols = headers.get("sec-websocket-protocol")
     if not protocols or BEARER_PROTOCOL not in protocols:
         return ""
-    return _decode_protocol(next(part for part in protocols.split(",") if BEARER_PROTOCOL in part))
+    return _decode_protocol(next(protocol for protocol in protocols.split(",") if BEARER_PROTOCOL in protocol))
 
 
 def without_bearer(headers: Mapping[str, str]) -> Mapping[str, str]:
-    """The headers without the token that a WebSocket client has sent, which no other server may see."""
+    """Returns the headers without the token that a WebSocket client has sent, which no other server may see."""
     protocols = headers.get("sec-websocket-protocol", "")
     if BEARER_PROTOCOL not in protocols:
         return headers
-    others = [part.strip() for part in protocols.split(",") if BEARER_PROTOCOL not in part]
+    remaining = [protocol.strip() for protocol in protocols.split(",") if BEARER_PROTOCOL not in protocol]
     kept = {name: value for name, value in headers.items() if name != "sec-websocket-protocol"}
-    return {**kept, "sec-websocket-protocol": ", ".join(others)} if others else kept
+    return {**kept, "sec-websocket-protocol": ", ".join(remaining)} if remaining else kept
 
 
-def _decode_protocol(part: str) -> str:
-    text = part.strip().removeprefix(BEARER_PROTOCOL)
+def _decode_protocol(protocol: str) -> str:
+    encoded = protocol.strip().removeprefix(BEARER_PROTOCOL)
     try:
-        return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4)).decode("ascii")
+        return base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4)).decode("ascii")
     except (binascii.Error, UnicodeDecodeError, ValueError):
         raise unauthorized() from None

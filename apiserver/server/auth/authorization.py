@@ -34,7 +34,7 @@ class AuthorizationRequest(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """Whether a request is allowed. `reason` is a message for the user, or ""."""
+    """An authorization decision. `reason` is a message for the user, or ""."""
 
     allowed: bool
     reason: str = ""
@@ -49,10 +49,12 @@ class ResolvedRules(NamedTuple):
 
 
 class Authorizer(NamedTuple):
-    """Functions that decide what users may do.
+    """The functions of an authorizer.
 
-    allows: whether a request is allowed; called for every request. decide: the same, with the reason.
-    rules: (user, namespace) → ResolvedRules.
+    Attributes:
+        allows: Returns whether a request is allowed. It is called for every request.
+        decide: Returns the same decision, with its reason.
+        rules: Resolves the rules of a user in a namespace.
     """
 
     allows: Callable[[AuthorizationRequest], bool]
@@ -73,7 +75,7 @@ ALWAYS_ALLOW = Authorizer(
 
 
 def is_superuser(user: User) -> bool:
-    """Whether the user is in system:masters. This group may do everything, so that administrators cannot lock themselves out."""
+    """Returns whether the user is in system:masters, which bypasses authorization to prevent a lockout."""
     return MASTERS in user.groups
 
 
@@ -84,13 +86,13 @@ def _denial_message(access: AuthorizationRequest) -> str:
     if access.path:
         return f'User "{access.user.name}" cannot {access.verb} path "{access.path}"'.translate(_ESCAPES)
     resource = f"{access.resource}/{access.subresource}" if access.subresource else access.resource
-    what = f'User "{access.user.name}" cannot {access.verb} resource "{resource}" in API group "{access.group}"'
-    where = f'in the namespace "{access.namespace}"' if access.namespace else "at the cluster scope"
-    return f"{what} {where}".translate(_ESCAPES)
+    action = f'User "{access.user.name}" cannot {access.verb} resource "{resource}" in API group "{access.group}"'
+    scope = f'in the namespace "{access.namespace}"' if access.namespace else "at the cluster scope"
+    return f"{action} {scope}".translate(_ESCAPES)
 
 
 def rejection(access: AuthorizationRequest, reason: str = "") -> StatusError:
-    """The 403 error for a denied request."""
+    """Returns the 403 error for a denied request."""
     message = f"{_denial_message(access)}: {reason}" if reason else _denial_message(access)
     if not access.resource:
         return StatusError(403, "Forbidden", f"forbidden: {message}", {})

@@ -31,11 +31,11 @@ _EVENTS: PolicyRule = {
 }
 
 
-def parse_rule(text: str) -> PolicyRule:
+def parse_rule(short_form: str) -> PolicyRule:
     """Parses a rule in the short form, such as "get,list core pods", which the file's `about` key describes."""
-    if text == "events":
+    if short_form == "events":
         return {field: list(values) for field, values in _EVENTS.items()}
-    verbs, groups, resources, *names = text.split(" ")
+    verbs, groups, resources, *names = short_form.split(" ")
     rule: PolicyRule = {}
     if groups == "url":
         rule["nonResourceURLs"] = resources.split(",")
@@ -59,30 +59,30 @@ def _object(kind: str, namespace: str, name: str, labels: dict[str, str], **rest
     return {"kind": kind, "apiVersion": API_VERSION, "metadata": metadata, **rest}
 
 
-def _binding(kind: str, namespace: str, name: str, parts: list[str]) -> Object:
-    role, *subjects = parts
+def _binding(kind: str, namespace: str, name: str, entry: list[str]) -> Object:
+    role, *subjects = entry
     reference = {"apiGroup": GROUP, "kind": kind.removesuffix("Binding"), "name": role}
     obj = _object(kind, namespace, name, {}, roleRef=reference)
     parsed: list[Object] = []
     for subject in subjects:
-        subject_kind, _, who = subject.partition(" ")
+        subject_kind, _, subject_name = subject.partition(" ")
         if subject_kind == "ServiceAccount":
-            where, _, account = who.partition("/")
-            parsed.append({"kind": subject_kind, "name": account, "namespace": where})
+            account_namespace, _, account = subject_name.partition("/")
+            parsed.append({"kind": subject_kind, "name": account, "namespace": account_namespace})
         else:
-            parsed.append({"kind": subject_kind, "apiGroup": GROUP, "name": who})
+            parsed.append({"kind": subject_kind, "apiGroup": GROUP, "name": subject_name})
     if parsed:
         obj["subjects"] = parsed
     return obj
 
 
-def build_bootstrap_policy(*, for_machines: bool = False) -> Iterator[Object]:
-    """Yields all roles, and then the bindings. `for_machines` adds those that let nodes join with kubeadm."""
+def build_bootstrap_policy(*, for_node_join: bool = False) -> Iterator[Object]:
+    """Yields all roles, and then the bindings. `for_node_join` adds those that let nodes join with kubeadm."""
     table = json.loads(_TABLE.read_text(encoding="utf-8"))
-    if for_machines:
-        for part, added in table["joining"].items():
+    if for_node_join:
+        for section, added in table["joining"].items():
             for name, value in added.items():
-                table[part][name] = {**table[part][name], **value} if isinstance(value, dict) else value
+                table[section][name] = {**table[section][name], **value} if isinstance(value, dict) else value
 
     def labels_of(name: str) -> dict[str, str]:
         to = table["aggregatedTo"].get(name)
@@ -102,15 +102,15 @@ def build_bootstrap_policy(*, for_machines: bool = False) -> Iterator[Object]:
         f"system:controller:{name}": [f"system:controller:{name}", f"ServiceAccount kube-system/{name}"]
         for name in table["controllers"]
     }
-    for name, parts in {**table["clusterRoleBindings"], **bindings}.items():
-        yield _binding("ClusterRoleBinding", "", name, parts)
-    for namespace, parts_by_name in table["roleBindings"].items():
-        for name, parts in parts_by_name.items():
-            yield _binding("RoleBinding", namespace, name, parts)
+    for name, entry in {**table["clusterRoleBindings"], **bindings}.items():
+        yield _binding("ClusterRoleBinding", "", name, entry)
+    for namespace, entries in table["roleBindings"].items():
+        for name, entry in entries.items():
+            yield _binding("RoleBinding", namespace, name, entry)
 
 
 def read_default_role(name: str) -> list[PolicyRule]:
-    """The rules of a default ClusterRole."""
+    """Returns the rules of a default ClusterRole."""
     return [parse_rule(rule) for rule in json.loads(_TABLE.read_text(encoding="utf-8"))["clusterRoles"][name]]
 
 

@@ -1,4 +1,8 @@
-"""Authenticates bootstrap tokens, static tokens and client certificates. Tokens never appear in logs or errors."""
+"""Authenticates bootstrap tokens, static tokens and client certificates. Tokens never appear in logs or errors.
+
+Upstream: plugin/pkg/auth/authenticator/token/bootstrap, apiserver/pkg/authentication/token/tokenfile and
+apiserver/pkg/authentication/request/x509.
+"""
 
 from __future__ import annotations
 
@@ -23,12 +27,14 @@ _GROUP = re.compile(r"system:bootstrappers:[a-z0-9:-]{0,255}[a-z0-9]")
 
 
 class BootstrapTokens:
-    """Tokens with which nodes join a cluster: ID.SECRET. Source: Kubernetes' documentation of bootstrap tokens.
+    """Authenticates bootstrap tokens (ID.SECRET), with which nodes join a cluster.
 
-    The Secret kube-system/bootstrap-token-ID holds the ID, the secret, the expiration and the token's extra groups. Whoever
-    has the token logs in as system:bootstrap:ID.
+    The Secret kube-system/bootstrap-token-ID holds the ID, the secret, the expiration and the token's extra groups. The
+    bearer authenticates as system:bootstrap:ID. See Kubernetes' documentation of bootstrap tokens.
 
-    find: (resource, namespace, name) → the object, or None. now_s: the time, in seconds since the epoch.
+    Args:
+        find: Returns the object with a resource, namespace and name, or None.
+        now_s: Returns the time in seconds since the epoch.
     """
 
     def __init__(self, find: Callable[[str, str, str], Awaitable[Object | None]], now_s: Callable[[], float]) -> None:
@@ -37,25 +43,25 @@ class BootstrapTokens:
 
     async def find_user(self, token: str) -> User | None:
         """Returns the user of a bootstrap token, or None if the token is not a valid bootstrap token."""
-        parts = _TOKEN.fullmatch(token)
-        if parts is None:
+        match = _TOKEN.fullmatch(token)
+        if match is None:
             return None
-        secret = await self._find("secrets", NAMESPACE, NAME_PREFIX + parts[1])
+        secret = await self._find("secrets", NAMESPACE, NAME_PREFIX + match[1])
         if secret is None or secret.get("type") != SECRET_TYPE or secret["metadata"].get("deletionTimestamp"):
             return None
         data = {key: b64decode(value).decode(errors="replace") for key, value in (secret.get("data") or {}).items()}
-        is_right = hmac.compare_digest(data.get("token-secret", "").encode(), parts[2].encode())
-        if not is_right or data.get("token-id") != parts[1] or data.get("usage-bootstrap-authentication") != "true":
+        is_valid = hmac.compare_digest(data.get("token-secret", "").encode(), match[2].encode())
+        if not is_valid or data.get("token-id") != match[1] or data.get("usage-bootstrap-authentication") != "true":
             return None
         try:
             if data.get("expiration") and parse_time(data["expiration"]) <= self._now_s():
                 return None
         except ValueError:
             return None
-        more = [group for group in data.get("auth-extra-groups", "").split(",") if group]
-        if not all(map(_GROUP.fullmatch, more)):
+        extra_groups = [group for group in data.get("auth-extra-groups", "").split(",") if group]
+        if not all(map(_GROUP.fullmatch, extra_groups)):
             return None
-        return with_authenticated(User(USER_PREFIX + parts[1], groups=(GROUP, *more)))
+        return with_authenticated(User(USER_PREFIX + match[1], groups=(GROUP, *extra_groups)))
 
 
 # Static tokens ---------------------------------------------------------------------------------------------------------
@@ -66,17 +72,17 @@ class TokenFileError(ValueError):
 
 
 def load_token_file(path: str) -> dict[str, User]:
-    """The users by token, from a file with lines `token,user,uid,"group1,group2"`. Raises TokenFileError."""
+    """Loads users by token from a file with lines `token,user,uid,"group1,group2"`. Raises TokenFileError."""
     try:
-        text = read_text_file(path)
+        content = read_text_file(path)
     except (OSError, UnicodeDecodeError) as error:
         raise TokenFileError(f"token file {path}: {getattr(error, 'strerror', None) or 'not UTF-8'}") from error
-    return parse_tokens(text, path)
+    return parse_tokens(content, path)
 
 
-def parse_tokens(text: str, path: str = "") -> dict[str, User]:
+def parse_tokens(content: str, path: str = "") -> dict[str, User]:
     found: dict[str, User] = {}
-    for number, record in enumerate(csv.reader(text.splitlines(), skipinitialspace=True), 1):
+    for number, record in enumerate(csv.reader(content.splitlines(), skipinitialspace=True), 1):
         if not record:
             continue
         if len(record) < 3:
@@ -100,9 +106,9 @@ CREDENTIAL_ID = "authentication.kubernetes.io/credential-id"
 
 
 def find_certificate_user(der: bytes) -> User | None:
-    """The Common Name of the certificate, which TLS has verified, is the user's name, and each Organization a group.
+    """Returns the user of a verified certificate: the Common Name is the username, and each Organization a group.
 
-    Returns None if there is no Common Name, or several uids. Raises ValueError if `der` is not a certificate.
+    Returns None if there is no Common Name, or several UIDs. Raises ValueError if `der` is not a certificate.
     """
     from cryptography import x509
     from cryptography.x509.oid import NameOID

@@ -43,11 +43,11 @@ def break_down(rule: PolicyRule) -> list[PolicyRule]:
 
 
 _UNNAMED = ["\0"]
-"""No rule names such an object. The empty name would not do: a rule that names it allows only requests without a name."""
+"""A name that no rule contains. The empty name is unsuitable: a rule with it allows only requests without a name."""
 
 
 def _request(permission: PolicyRule) -> AuthorizationRequest:
-    """A request that needs exactly this permission. Its user does not matter."""
+    """Returns a request that needs exactly this permission. Its user does not matter."""
     verb, (name,) = permission["verbs"][0], permission.get("resourceNames") or _UNNAMED
     if "nonResourceURLs" in permission:
         return AuthorizationRequest(ANONYMOUS_USER, verb, path=permission["nonResourceURLs"][0])
@@ -57,7 +57,7 @@ def _request(permission: PolicyRule) -> AuthorizationRequest:
 
 
 def find_missing(held: Iterable[PolicyRule], wanted: Iterable[PolicyRule]) -> list[PolicyRule]:
-    """The single permissions in `wanted` that are not in `held`."""
+    """Returns the single permissions in `wanted` that are not in `held`."""
     grants = Grants(list(held))
     return [single for rule in wanted for single in break_down(rule) if not grants.allows(_request(single))]
 
@@ -65,10 +65,10 @@ def find_missing(held: Iterable[PolicyRule], wanted: Iterable[PolicyRule]) -> li
 def _compact(rules: list[PolicyRule]) -> list[PolicyRule]:
     """Combines single permissions that differ only in their verb."""
     compact: dict[tuple[str, ...], PolicyRule] = {}
-    others: list[PolicyRule] = []
+    non_resource_rules: list[PolicyRule] = []
     for rule in rules:
         if "nonResourceURLs" in rule:
-            others.append(rule)
+            non_resource_rules.append(rule)
             continue
         key = (rule["apiGroups"][0], rule["resources"][0], *rule.get("resourceNames", ()))
         known = compact.get(key)
@@ -76,29 +76,29 @@ def _compact(rules: list[PolicyRule]) -> list[PolicyRule]:
             compact[key] = {field: list(values) for field, values in rule.items()}
         elif rule["verbs"][0] not in known["verbs"]:
             known["verbs"] += rule["verbs"]
-    return [*compact.values(), *others]
+    return [*compact.values(), *non_resource_rules]
 
 
-def _list_text(values: Iterable[str]) -> str:
+def _format_list(values: Iterable[str]) -> str:
     return f"[{' '.join(shown(value) for value in values)}]"
 
 
-def _rule_text(rule: PolicyRule) -> str:
-    """{APIGroups:[""], Resources:["pods"], Verbs:["get"]}"""
-    return "{" + ", ".join(f"{label}:{_list_text(rule[field])}" for label, field in _FIELDS if rule.get(field)) + "}"
+def _format_rule(rule: PolicyRule) -> str:
+    """Formats a rule, such as `{APIGroups:[""], Resources:["pods"], Verbs:["get"]}`."""
+    return "{" + ", ".join(f"{label}:{_format_list(rule[field])}" for label, field in _FIELDS if rule.get(field)) + "}"
 
 
 def escalation_message(user: User, held: ResolvedRules, wanted: Iterable[PolicyRule]) -> str:
-    """Why the user may not grant these rules; "" if they may."""
+    """Returns the reason why the user may not grant these rules, or "" if they may."""
     wanted = list(wanted)
     if sum(map(count_permissions, wanted)) > MAX_CHECKED:
         return f"user {shown(user.name)} is attempting to grant more than {MAX_CHECKED} permissions at once"
     missing = find_missing(held.rules, wanted)
     if not missing:
         return ""
-    lines = "\n".join(sorted({_rule_text(rule) for rule in _compact(missing)}))
-    text = (
-        f"user {shown(user.name)} (groups={_list_text(user.groups)}) is attempting to grant RBAC permissions not "
+    lines = "\n".join(sorted({_format_rule(rule) for rule in _compact(missing)}))
+    message = (
+        f"user {shown(user.name)} (groups={_format_list(user.groups)}) is attempting to grant RBAC permissions not "
         f"currently held:\n{lines}"
     )
-    return f"{text}; resolution errors: [{held.error}]" if held.error else text
+    return f"{message}; resolution errors: [{held.error}]" if held.error else message

@@ -22,7 +22,7 @@ MAX_CERTIFICATES = 1024
 
 
 class ProxyHeaders(NamedTuple):
-    """Names of the headers in lower case, in order of preference. extra: prefixes of names."""
+    """The header names in lower case, in order of preference. `extra` has prefixes of names."""
 
     user: tuple[str, ...] = ("x-remote-user",)
     group: tuple[str, ...] = ("x-remote-group",)
@@ -31,17 +31,20 @@ class ProxyHeaders(NamedTuple):
 
 
 class _Issuers(NamedTuple):
-    """Which CA has issued a certificate, and its Common Name."""
+    """The CAs that have issued a certificate, and its Common Name."""
 
-    is_proxys: bool
-    is_clients: bool
+    is_from_proxy_ca: bool
+    is_from_client_ca: bool
     common_name: str
 
 
 class FrontProxies:
-    """Finds the users that proxies name.
+    """Authenticates the users that front proxies pass in headers.
 
-    authority: the proxies' CA certificates (PEM). allowed_names: Common Names of proxies; empty: any.
+    Args:
+        authority: The proxies' CA certificates, in PEM.
+        allowed_names: The Common Names of accepted proxies. Empty means any.
+        headers: The headers that identify the user.
     """
 
     def __init__(
@@ -66,17 +69,17 @@ class FrontProxies:
             partial(_find_issuers, proxies=self._authorities, clients=authorities)
         )
 
-    def is_clients(self, der: bytes) -> bool:
-        """Whether the certificate was issued by the clients' CA."""
-        return self._find_issuers(der).is_clients
+    def is_client_certificate(self, der: bytes) -> bool:
+        """Returns whether the certificate was issued by the clients' CA."""
+        return self._find_issuers(der).is_from_client_ca
 
     def find_user(self, headers: Mapping[str, str], der: bytes) -> User | None:
-        """The user that the proxy names; None if there is no name, or the certificate is not an accepted proxy's."""
+        """Returns the user that the proxy names; None if there is no name, or the certificate is not an accepted proxy's."""
         name = next((headers[header] for header in self._headers.user if headers.get(header)), "")
         if not name:
             return None
         found = self._find_issuers(der)
-        if not found.is_proxys or (self._allowed and found.common_name not in self._allowed):
+        if not found.is_from_proxy_ca or (self._allowed and found.common_name not in self._allowed):
             return None
         groups = [group for header in self._headers.group for group in headers.get(header, "").split("\n") if group]
         uid = next((headers[header] for header in self._headers.uid if headers.get(header)), "")
@@ -98,10 +101,12 @@ def _find_issuers(der: bytes, proxies: Sequence[Any], clients: Sequence[Any]) ->
         names = [str(each.value) for each in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     except ValueError:
         return _Issuers(False, False, "")
-    return _Issuers(_is_of(certificate, proxies), _is_of(certificate, clients), names[-1] if names else "")
+    return _Issuers(
+        _is_issued_by(certificate, proxies), _is_issued_by(certificate, clients), names[-1] if names else ""
+    )
 
 
-def _is_of(certificate: Any, authorities: Sequence[Any]) -> bool:
+def _is_issued_by(certificate: Any, authorities: Sequence[Any]) -> bool:
     from cryptography.exceptions import InvalidSignature
 
     for authority in authorities:

@@ -52,9 +52,9 @@ def impersonate(user: User, headers: Mapping[str, str], decide: Callable[[Author
         if header.startswith(EXTRA):
             extra[unquote(header[len(EXTRA) :]).lower()] = tuple(value.split("\n"))
     if not name:
-        asked = ", ".join(sorted(header for header in sent if header != USER))
-        if asked:  # kube-apiserver responds with 500, although it is the client's error
-            raise bad_request(f"requested [{asked}] without impersonating a user")
+        requested = ", ".join(sorted(header for header in sent if header != USER))
+        if requested:  # kube-apiserver responds with 500, although it is the client's error
+            raise bad_request(f"requested [{requested}] without impersonating a user")
         return user
     checks = _checks(user, name, groups, uid, extra)
     if len(checks) > MAX_CHECKS:
@@ -69,15 +69,17 @@ def impersonate(user: User, headers: Mapping[str, str], decide: Callable[[Author
 def _checks(
     user: User, name: str, groups: list[str], uid: str, extra: Mapping[str, tuple[str, ...]]
 ) -> list[AuthorizationRequest]:
-    ask = partial(AuthorizationRequest, user, "impersonate", version="v1")
+    build_check = partial(AuthorizationRequest, user, "impersonate", version="v1")
     account = find_service_account(name)
-    found = [ask("", "users", name=name) if account is None else ask("", "serviceaccounts", *account)]
-    found += [ask("", "groups", name=group) for group in groups]
+    found = [build_check("", "users", name=name) if account is None else build_check("", "serviceaccounts", *account)]
+    found += [build_check("", "groups", name=group) for group in groups]
     found += [
-        ask(_GROUP, "userextras", name=value, subresource=key) for key, values in extra.items() for value in values
+        build_check(_GROUP, "userextras", name=value, subresource=key)
+        for key, values in extra.items()
+        for value in values
     ]
     if uid:
-        found.append(ask(_GROUP, "uids", name=uid))
+        found.append(build_check(_GROUP, "uids", name=uid))
     return found
 
 

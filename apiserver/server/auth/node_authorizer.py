@@ -3,12 +3,13 @@
 `NodeObjects` is the graph of which node needs which object. `set` and `replace` are called with every change of these
 resources:
 
-    pods                → Secrets, ConfigMaps, claims, the ServiceAccount
+    pods                → Secrets, ConfigMaps, PVCs, ResourceClaims, the ServiceAccount
     persistentvolumes   → the Secrets of the PV, for nodes whose pods use its PVC
     volumeattachments, resourceslices, podcertificaterequests   belong to the node that they name
 
 The rules of the ClusterRole system:node decide everything else. The NodeRestriction admission plugin then checks what a
 node writes. The rules and messages follow the responses of kube-apiserver 1.34.3 with --authorization-mode Node,RBAC.
+
 Upstream: plugin/pkg/auth/authorizer/node.
 """
 
@@ -28,18 +29,18 @@ LEASES_NAMESPACE = "kube-node-lease"
 
 
 def node_of(user: User) -> str | None:
-    """The name of the node whose kubelet this user is; None for others. The user "system:node:" is a node without a name."""
+    """Returns the node name of a kubelet's user, or None for other users. It is "" for the user "system:node:"."""
     if user.name.startswith(NODE_PREFIX) and NODE_GROUP in user.groups:
         return user.name.removeprefix(NODE_PREFIX)
     return None
 
 
 class NodeObjects:
-    """What each node needs, as a graph: node → its pods → their Secrets and claims → the claims' volumes → their Secrets."""
+    """The graph of each node's objects: node → pods → Secrets and PVCs → the PVCs' PVs → their Secrets."""
 
     def __init__(self) -> None:
         self._needs: defaultdict[ObjectKey, set[ObjectKey]] = defaultdict(set)
-        self._needed_by: dict[ObjectKey, ObjectKey] = {}  # the node of a pod, the claim of a volume
+        self._needed_by: dict[ObjectKey, ObjectKey] = {}  # the node of a pod, the PVC of a PV
 
     def set(self, plural: str, namespace: str, name: str, obj: Object | None) -> None:
         """Adds or updates an object, or deletes it if `obj` is None."""
@@ -50,19 +51,19 @@ class NodeObjects:
         if obj is None:
             return
         spec = obj["spec"]
-        user = ("nodes", "", spec.get("nodeName") or "")
+        parent = ("nodes", "", spec.get("nodeName") or "")
         if plural == "persistentvolumes":
-            claim = spec.get("claimRef") or {}
-            user = ("persistentvolumeclaims", claim.get("namespace") or "", claim.get("name") or "")
+            claim_ref = spec.get("claimRef") or {}
+            parent = ("persistentvolumeclaims", claim_ref.get("namespace") or "", claim_ref.get("name") or "")
             self._needs[key] = {
-                ("secrets", each.get("namespace") or each.get("secretNamespace") or user[1], reference_name(each))
+                ("secrets", each.get("namespace") or each.get("secretNamespace") or parent[1], reference_name(each))
                 for _, each in named_references(spec)
             }
         elif plural == "pods" and MIRROR not in (obj["metadata"].get("annotations") or {}):
             self._needs[key] = objects_of_pod(obj)
-        if user[2]:
-            self._needed_by[key] = user
-            self._needs[user].add(key)
+        if parent[2]:
+            self._needed_by[key] = parent
+            self._needs[parent].add(key)
 
     def replace(self, plural: str, objects: Iterable[Object]) -> None:
         """Replaces all objects of one resource."""
@@ -72,11 +73,11 @@ class NodeObjects:
             self.set(plural, obj["metadata"].get("namespace", ""), obj["metadata"]["name"], obj)
 
     def needs(self, node: str, wanted: ObjectKey) -> bool:
-        return self._leads("nodes", "", node, wanted)
+        return self._has_path("nodes", "", node, wanted)
 
-    def _leads(self, plural: str, namespace: str, name: str, wanted: ObjectKey) -> bool:
+    def _has_path(self, plural: str, namespace: str, name: str, wanted: ObjectKey) -> bool:
         found = self._needs.get((plural, namespace, name), ())
-        return wanted in found or any(self._leads(*each, wanted) for each in found)
+        return wanted in found or any(self._has_path(*each, wanted) for each in found)
 
 
 class NodeAuthorizer:
@@ -87,30 +88,30 @@ class NodeAuthorizer:
         self._grants = Grants(rules)
 
     def decide(self, access: AuthorizationRequest) -> Decision:
-        """A negative decision means "no opinion": another authorizer may still allow the request."""
+        """Authorizes a request. A negative decision means "no opinion": another authorizer may still allow it."""
         node = node_of(access.user)
         if node is None:
             return Decision(False)
         if not node:
             return Decision(False, f'unknown node for user "{access.user.name}"')
         check = _CHECKS.get((access.group, access.resource))
-        why = None if check is None or access.path else check(node, access)
-        if why == _RELATED:
+        reason = None if check is None or access.path else check(node, access)
+        if reason == _RELATED:
             if not access.name:
-                why = "No Object name found"
+                reason = "No Object name found"
             else:
                 is_needed = self._objects.needs(node, (access.resource, access.namespace, access.name))
-                why = "" if is_needed else f"no relationship found between node '{node}' and this object"
-        if why is None:
+                reason = "" if is_needed else f"no relationship found between node '{node}' and this object"
+        if reason is None:
             return Decision(self._grants.allows(access))
-        return Decision(not why, why)
+        return Decision(not reason, reason)
 
 
 _RELATED = "related"
-"""What a check returns if the object must be needed by the node."""
+"""The result of a check that requires a path from the node to the object in the graph."""
 
 
-def _read(node: str, access: AuthorizationRequest) -> str:
+def _check_read(node: str, access: AuthorizationRequest) -> str:
     if access.verb not in ("get", "list", "watch"):
         return "can only read resources of this type"
     if access.subresource:
@@ -118,19 +119,19 @@ def _read(node: str, access: AuthorizationRequest) -> str:
     return _RELATED if access.namespace else "can only read namespaced object of this type"
 
 
-def _get(node: str, access: AuthorizationRequest) -> str:
+def _check_get(node: str, access: AuthorizationRequest) -> str:
     if access.verb != "get":
         return "can only get individual resources of this type"
     return "cannot get subresource" if access.subresource else _RELATED
 
 
-def _claim(node: str, access: AuthorizationRequest) -> str:
+def _check_pvc(node: str, access: AuthorizationRequest) -> str:
     if access.subresource != "status":
-        return _get(node, access)
+        return _check_get(node, access)
     return _RELATED if access.verb in ("update", "patch") else "can only get/update/patch this type"
 
 
-def _account(node: str, access: AuthorizationRequest) -> str:
+def _check_service_account(node: str, access: AuthorizationRequest) -> str:
     if access.verb == "get" and not access.subresource:
         return _RELATED
     if access.verb != "create" or not access.name:
@@ -138,19 +139,19 @@ def _account(node: str, access: AuthorizationRequest) -> str:
     return _RELATED if access.subresource == "token" else "can only create token subresource of serviceaccount"
 
 
-def _lease(node: str, access: AuthorizationRequest) -> str:
+def _check_lease(node: str, access: AuthorizationRequest) -> str:
     if access.namespace != LEASES_NAMESPACE:
         return f'can only access leases in the "{LEASES_NAMESPACE}" system namespace'
-    return _own(node, access, "a node lease", "node lease")
+    return _check_same_name(node, access, "a node lease", "node lease")
 
 
-def _csi_node(node: str, access: AuthorizationRequest) -> str:
+def _check_csi_node(node: str, access: AuthorizationRequest) -> str:
     if access.subresource:
         return "cannot authorize CSINode subresources"
-    return _own(node, access, "a CSINode", "CSINode")
+    return _check_same_name(node, access, "a CSINode", "CSINode")
 
 
-def _own(node: str, access: AuthorizationRequest, one: str, kind: str) -> str:
+def _check_same_name(node: str, access: AuthorizationRequest, one: str, kind: str) -> str:
     if access.verb not in ("get", "create", "update", "patch", "delete"):
         return f"can only get, create, update, patch, or delete {one}"
     if access.verb != "create" and access.name != node:  # the name of a new object is checked by NodeRestriction
@@ -158,7 +159,7 @@ def _own(node: str, access: AuthorizationRequest, one: str, kind: str) -> str:
     return ""
 
 
-def _slice(node: str, access: AuthorizationRequest) -> str:
+def _check_resource_slice(node: str, access: AuthorizationRequest) -> str:
     if access.subresource:
         return "cannot authorize ResourceSlice subresources"
     if access.verb in ("list", "watch", "deletecollection"):
@@ -172,14 +173,14 @@ def _slice(node: str, access: AuthorizationRequest) -> str:
     return f"only the following verbs are allowed for a ResourceSlice: {verbs}"
 
 
-def _node(node: str, access: AuthorizationRequest) -> str | None:
+def _check_node(node: str, access: AuthorizationRequest) -> str | None:
     if access.subresource or access.verb not in ("get", "list", "watch") or access.name == node:
         return None
-    what = f"'{access.name}'" if access.name else "all nodes"
-    return f"node '{node}' cannot read {what}, only its own Node object"
+    target = f"'{access.name}'" if access.name else "all nodes"
+    return f"node '{node}' cannot read {target}, only its own Node object"
 
 
-def _pod(node: str, access: AuthorizationRequest) -> str | None:
+def _check_pod(node: str, access: AuthorizationRequest) -> str | None:
     if access.subresource or access.verb not in ("get", "list", "watch"):
         return None
     if access.verb == "get":
@@ -189,7 +190,7 @@ def _pod(node: str, access: AuthorizationRequest) -> str | None:
     return _RELATED if access.name else "can only list/watch pods with spec.nodeName field selector"
 
 
-def _pod_certificate(node: str, access: AuthorizationRequest) -> str:
+def _check_pod_certificate(node: str, access: AuthorizationRequest) -> str:
     if access.subresource:
         return "nodes may not access the status subresource of PodCertificateRequests"
     if access.verb in ("list", "watch"):
@@ -201,19 +202,19 @@ def _pod_certificate(node: str, access: AuthorizationRequest) -> str:
 
 
 _CHECKS: Mapping[tuple[str, str], Callable[[str, AuthorizationRequest], str | None]] = {
-    ("", "secrets"): _read,
-    ("", "configmaps"): _read,
-    ("", "persistentvolumeclaims"): _claim,
-    ("", "persistentvolumes"): _get,
-    ("", "serviceaccounts"): _account,
-    ("", "nodes"): _node,
-    ("", "pods"): _pod,
-    ("storage.k8s.io", "volumeattachments"): _get,
-    ("storage.k8s.io", "csinodes"): _csi_node,
-    ("resource.k8s.io", "resourceclaims"): _get,
-    ("resource.k8s.io", "resourceslices"): _slice,
-    ("coordination.k8s.io", "leases"): _lease,
-    ("certificates.k8s.io", "podcertificaterequests"): _pod_certificate,
+    ("", "secrets"): _check_read,
+    ("", "configmaps"): _check_read,
+    ("", "persistentvolumeclaims"): _check_pvc,
+    ("", "persistentvolumes"): _check_get,
+    ("", "serviceaccounts"): _check_service_account,
+    ("", "nodes"): _check_node,
+    ("", "pods"): _check_pod,
+    ("storage.k8s.io", "volumeattachments"): _check_get,
+    ("storage.k8s.io", "csinodes"): _check_csi_node,
+    ("resource.k8s.io", "resourceclaims"): _check_get,
+    ("resource.k8s.io", "resourceslices"): _check_resource_slice,
+    ("coordination.k8s.io", "leases"): _check_lease,
+    ("certificates.k8s.io", "podcertificaterequests"): _check_pod_certificate,
 }
 """The check for each group and resource.
 

@@ -4,9 +4,11 @@
     RoleBinding, ClusterRoleBinding         → indexed by subject
     (user, groups, namespace)               → the roles that apply; cached until any role or binding changes
 
-`set` and `replace` are called with every change of these objects. Rules can only allow, so their order does not matter. A subject
-that is a service account is indexed by the account's user name. Source of the rules: Kubernetes' documentation of RBAC, and
-plugin/pkg/auth/authorizer/rbac of 1.36.
+`set` and `replace` are called with every change of these objects. Rules can only allow, so their order does not matter.
+A subject that is a service account is indexed by the account's user name. The rules follow Kubernetes 1.36 and its RBAC
+documentation.
+
+Upstream: plugin/pkg/auth/authorizer/rbac.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from apiserver.server.auth.authorization import AuthorizationRequest, Decision, 
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User
 
 PolicyRule = dict[str, list[str]]
-"""A rule of a role, as its object has it."""
+"""A rule of a role, in its JSON form."""
 
 GROUP = "rbac.authorization.k8s.io"
 ROLES, CLUSTER_ROLES = "roles", "clusterroles"
@@ -35,7 +37,7 @@ NO_NAMES: frozenset[str] = frozenset()
 
 
 def count_permissions(rule: PolicyRule) -> int:
-    """The number of combinations of a verb with a resource, name or path that a rule allows."""
+    """Returns the number of combinations of a verb with a resource, name or path that a rule allows."""
     verbs, groups, resources, names, urls = (
         len(rule.get(field) or ()) for field in ("verbs", "apiGroups", "resources", "resourceNames", "nonResourceURLs")
     )
@@ -43,7 +45,7 @@ def count_permissions(rule: PolicyRule) -> int:
 
 
 def _allows(rule: dict[str, frozenset[str]], access: AuthorizationRequest) -> bool:
-    """Whether a rule allows a request, found without an index."""
+    """Returns whether a rule allows a request, without using an index."""
 
     def has(field: str, *values: str) -> bool:
         return not rule.get(field, NO_NAMES).isdisjoint(values)
@@ -61,7 +63,7 @@ def _allows(rule: dict[str, frozenset[str]], access: AuthorizationRequest) -> bo
 
 
 class Grants:
-    """The rules of one role, or of all roles of a user, with indexes. max_indexed: see RoleIndex."""
+    """The indexed rules of one role, or of all roles of a user. `max_indexed` is as in RoleIndex."""
 
     __slots__ = ("rules", "_resources", "_exact", "_prefixes", "_large")
 
@@ -125,14 +127,16 @@ class _Binding(NamedTuple):
     role_kind: str
     role_name: str
     subjects: tuple[tuple[str, str], ...]  # ("User" | "Group", name)
-    subject_texts: tuple[str, ...]  # each subject as a string, for the reason of a decision
+    subject_descriptions: tuple[str, ...]  # each subject as a string, for the reason of a decision
 
 
-class _Applied(NamedTuple):
+class _UserRoles(NamedTuple):
     """The roles of a user in a namespace.
 
-    found: each with its binding, and the index of the user among the subjects. grants: the rules of all roles.
-    errors: bound roles that do not exist.
+    Attributes:
+        found: Each role with its binding, and the index of the user among the subjects.
+        grants: The rules of all roles.
+        errors: A message for each bound role that does not exist.
     """
 
     found: tuple[tuple[_Binding, int, Grants], ...]
@@ -141,14 +145,13 @@ class _Applied(NamedTuple):
 
 
 Key = tuple[str, str, str]
-"""(plural, namespace, name) of a role or binding."""
+"""The (plural, namespace, name) of a role or binding."""
 
 
 class RoleIndex:
-    """All roles and bindings, and the decisions that follow from them.
+    """An index of all roles and bindings, which makes authorization decisions.
 
-    max_indexed: the number of permissions of the largest rule that is indexed. Larger ones are searched, because their index
-    would be huge.
+    Rules with more than `max_indexed` permissions are scanned, because their index would be huge.
     """
 
     def __init__(self, max_indexed: int = MAX_INDEXED) -> None:
@@ -157,7 +160,7 @@ class RoleIndex:
         self._bindings: dict[Key, _Binding] = {}
         # (namespace, subject) → bindings, each with the index of the subject
         self._by_subject: dict[tuple[str, tuple[str, str]], dict[Key, int]] = {}
-        self._applied: dict[tuple[str, tuple[str, ...], str], _Applied] = {}
+        self._applied: dict[tuple[str, tuple[str, ...], str], _UserRoles] = {}
 
     # ---- roles and bindings ----
 
@@ -181,8 +184,8 @@ class RoleIndex:
                         del self._by_subject[before.namespace, subject]
         if obj is not None:
             binding = self._bindings[key] = _parse_binding(plural, namespace, name, obj)
-            for place, subject in enumerate(binding.subjects):
-                self._by_subject.setdefault((namespace, subject), {}).setdefault(key, place)
+            for subject_index, subject in enumerate(binding.subjects):
+                self._by_subject.setdefault((namespace, subject), {}).setdefault(key, subject_index)
 
     def replace(self, plural: str, objects: Iterable[Object]) -> None:
         """Replaces all objects of one resource."""
@@ -194,7 +197,7 @@ class RoleIndex:
 
     # ---- decisions ----
 
-    def _apply(self, user: User, namespace: str) -> _Applied:
+    def _resolve(self, user: User, namespace: str) -> _UserRoles:
         if len(namespace) > MAX_NAMESPACE_CHARS:
             namespace = ""  # there is no such namespace, so only the roles for the whole cluster apply
         key = (user.name, user.groups, namespace)
@@ -205,19 +208,19 @@ class RoleIndex:
             applied = self._applied[key] = self._find_roles(user, namespace)
         return applied
 
-    def _find_roles(self, user: User, namespace: str) -> _Applied:
+    def _find_roles(self, user: User, namespace: str) -> _UserRoles:
         found: list[tuple[_Binding, int, Grants]] = []
         errors: list[str] = []
         wanted = (("User", user.name), *(("Group", group) for group in user.groups))
-        for where in ("", namespace) if namespace else ("",):
+        for scope in ("", namespace) if namespace else ("",):
             keys: dict[Key, int] = {}
             for subject in wanted:
-                for key, place in self._by_subject.get((where, subject), {}).items():
-                    keys[key] = min(place, keys.get(key, place))
+                for key, subject_index in self._by_subject.get((scope, subject), {}).items():
+                    keys[key] = min(subject_index, keys.get(key, subject_index))
             for key in sorted(keys):
                 binding = self._bindings[key]
                 is_cluster = binding.role_kind == "ClusterRole"
-                role = (CLUSTER_ROLES, "", binding.role_name) if is_cluster else (ROLES, where, binding.role_name)
+                role = (CLUSTER_ROLES, "", binding.role_name) if is_cluster else (ROLES, scope, binding.role_name)
                 grants = self._roles.get(role)
                 if grants is None:
                     kind = binding.role_kind.lower()
@@ -225,30 +228,32 @@ class RoleIndex:
                 else:
                     found.append((binding, keys[key], grants))
         merged = Grants([rule for _, _, grants in found for rule in grants.rules], self._max_indexed)
-        return _Applied(tuple(found), merged, tuple(dict.fromkeys(errors)))
+        return _UserRoles(tuple(found), merged, tuple(dict.fromkeys(errors)))
 
     def allows(self, access: AuthorizationRequest) -> bool:
         if is_superuser(access.user):
             return True
-        return self._apply(access.user, "" if access.path else access.namespace).grants.allows(access)
+        return self._resolve(access.user, "" if access.path else access.namespace).grants.allows(access)
 
     def decide(self, access: AuthorizationRequest) -> Decision:
         if is_superuser(access.user):
             return Decision(True)
-        applied = self._apply(access.user, "" if access.path else access.namespace)
-        for binding, place, grants in applied.found:
+        applied = self._resolve(access.user, "" if access.path else access.namespace)
+        for binding, subject_index, grants in applied.found:
             if grants.allows(access):
-                return Decision(True, f"RBAC: allowed by {_describe(binding)} to {binding.subject_texts[place]}")
+                return Decision(
+                    True, f"RBAC: allowed by {_describe(binding)} to {binding.subject_descriptions[subject_index]}"
+                )
         return Decision(False, f"RBAC: {_aggregate(applied.errors)}" if applied.errors else "")
 
     def rules(self, user: User, namespace: str) -> ResolvedRules:
-        """All rules that apply to the user, in the whole cluster and in the namespace."""
-        applied = self._apply(user, namespace)
+        """Returns all rules that apply to the user, cluster-wide and in the namespace."""
+        applied = self._resolve(user, namespace)
         return ResolvedRules(applied.grants.rules, _aggregate(applied.errors))
 
 
 def _mappings(value: Any) -> list[Any]:
-    """Ignores invalid rules and subjects, which a client of the store could write there directly."""
+    """Returns the dicts in a list, skipping invalid rules and subjects that were written directly to the store."""
     return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []
 
 
@@ -259,25 +264,31 @@ def _aggregate(errors: tuple[str, ...]) -> str:
 def _describe(binding: _Binding) -> str:
     if binding.plural == CLUSTER_ROLE_BINDINGS:
         return f'ClusterRoleBinding "{binding.name}" of {binding.role_kind} "{binding.role_name}"'
-    where = f"{binding.name}/{binding.namespace}"
-    return f'RoleBinding "{where}" of {binding.role_kind} "{binding.role_name}"'
+    qualified_name = f"{binding.name}/{binding.namespace}"
+    return f'RoleBinding "{qualified_name}" of {binding.role_kind} "{binding.role_name}"'
 
 
 def _parse_binding(plural: str, namespace: str, name: str, obj: Object) -> _Binding:
     role = obj.get("roleRef") or {}
     subjects: list[tuple[str, str]] = []
-    subject_texts: list[str] = []
+    subject_descriptions: list[str] = []
     for subject in _mappings(obj.get("subjects")):
-        kind, who = subject.get("kind", ""), subject.get("name", "")
+        kind, subject_name = subject.get("kind", ""), subject.get("name", "")
         if kind == "ServiceAccount":
-            where = subject.get("namespace") or namespace
-            if not where:
+            scope = subject.get("namespace") or namespace
+            if not scope:
                 continue  # a service account without a namespace does not exist
-            subjects.append(("User", f"{SERVICE_ACCOUNT_PREFIX}{where}:{who}"))
-            subject_texts.append(f'ServiceAccount "{who}/{where}"')
+            subjects.append(("User", f"{SERVICE_ACCOUNT_PREFIX}{scope}:{subject_name}"))
+            subject_descriptions.append(f'ServiceAccount "{subject_name}/{scope}"')
         elif kind in ("User", "Group"):
-            subjects.append((kind, who))
-            subject_texts.append(f'{kind} "{who}"')
+            subjects.append((kind, subject_name))
+            subject_descriptions.append(f'{kind} "{subject_name}"')
     return _Binding(
-        plural, namespace, name, role.get("kind", ""), role.get("name", ""), tuple(subjects), tuple(subject_texts)
+        plural,
+        namespace,
+        name,
+        role.get("kind", ""),
+        role.get("name", ""),
+        tuple(subjects),
+        tuple(subject_descriptions),
     )

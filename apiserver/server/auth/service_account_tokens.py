@@ -5,7 +5,9 @@
 
 The signature is verified once for each token. Time, audience and objects are checked every time, so that a token becomes invalid
 when it expires or its pod is deleted. Tokens from Secrets (used before Kubernetes 1.24) are accepted too.
-Source of the claims and messages: Kubernetes 1.36, pkg/serviceaccount.
+The claims and messages follow Kubernetes 1.36.
+
+Upstream: pkg/serviceaccount.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User, service_acc
 Claims = dict[str, Any]
 
 Lookup = Callable[[str, str, str], Awaitable[Object | None]]
-"""lookup(plural, namespace, name): the current object from the core group, or None."""
+"""A function from (plural, namespace, name) to the current object of the core group, or None."""
 
 LEGACY_ISSUER = "kubernetes/serviceaccount"
 LEGACY_PREFIX = "kubernetes.io/serviceaccount/"
@@ -41,7 +43,7 @@ WARN_ONLY_SECONDS = 3607
 EXTENDED_SECONDS = 365 * 24 * 3600
 
 # The library only verifies the signature. `verify` checks time and audience each time.
-_SIGNATURE_ONLY: Any = {f"verify_{what}": False for what in ("exp", "nbf", "iat", "aud", "iss", "sub", "jti")}
+_SIGNATURE_ONLY: Any = {f"verify_{claim}": False for claim in ("exp", "nbf", "iat", "aud", "iss", "sub", "jti")}
 
 
 class InvalidTokenError(Exception):
@@ -56,13 +58,14 @@ class Verified(NamedTuple):
 class ServiceAccountTokens:
     """Issues and verifies tokens.
 
-    keys         sign new tokens, and verify them
-    issuers      all are accepted; new tokens have the first one
-    audiences    those of the API server
-    lookup       finds service accounts, and the pods, secrets and nodes that tokens are bound to
-    now_s        the current time, in seconds since the epoch
-    max_seconds  limit of the lifetime of new tokens; 0: none
-    extends      whether the tokens of pods are valid for a year, see WARN_ONLY_SECONDS
+    Args:
+        keys: The keys that sign and verify tokens.
+        issuers: The accepted issuers. New tokens have the first one.
+        audiences: The API server's audiences.
+        lookup: Finds service accounts, and the pods, Secrets and nodes that tokens are bound to.
+        now_s: Returns the current time in seconds since the epoch.
+        max_seconds: The maximum lifetime of new tokens, or 0 for no limit.
+        extends: Whether the tokens of pods are valid for a year; see WARN_ONLY_SECONDS.
     """
 
     def __init__(
@@ -97,20 +100,25 @@ class ServiceAccountTokens:
         node: Object | None,
         token_id: str,
     ) -> tuple[str, float]:
-        """Returns the token, and the time at which it expires for its owner. bound: ("pod" | "secret" | "node", the object)."""
+        """Issues a token. Returns it with the expiration time that is reported to the requester.
+
+        `bound` is a pair of "pod", "secret" or "node" and the object that the token is bound to.
+        """
         if self.max_seconds:
             seconds = min(seconds, self.max_seconds)
         now = int(self._now_s())
         namespace, name = account["metadata"]["namespace"], account["metadata"]["name"]
-        about: Claims = {"namespace": namespace, "serviceaccount": _reference(account)}
+        private_claims: Claims = {"namespace": namespace, "serviceaccount": _reference(account)}
         if bound is not None:
-            about[bound[0]] = _reference(bound[1])
+            private_claims[bound[0]] = _reference(bound[1])
         if node is not None:
-            about["node"] = _reference(node)
+            private_claims["node"] = _reference(node)
         expires = now + seconds
-        is_kubelets = "pod" in about and seconds == WARN_ONLY_SECONDS and set(audiences) <= set(self.audiences)
-        if self._extends and is_kubelets:
-            about["warnafter"] = expires
+        is_kubelet_token = (
+            "pod" in private_claims and seconds == WARN_ONLY_SECONDS and set(audiences) <= set(self.audiences)
+        )
+        if self._extends and is_kubelet_token:
+            private_claims["warnafter"] = expires
             expires = now + EXTENDED_SECONDS
         claims: Claims = {
             "aud": list(audiences),
@@ -118,7 +126,7 @@ class ServiceAccountTokens:
             "iat": now,
             "iss": self.issuer,
             "jti": token_id,
-            "kubernetes.io": about,
+            "kubernetes.io": private_claims,
             "nbf": now,
             "sub": f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}",
         }
@@ -126,8 +134,8 @@ class ServiceAccountTokens:
 
     # ---- verify ----
 
-    def is_ours(self, token: str) -> bool:
-        """Whether the token claims to be from one of the issuers. Verifies nothing."""
+    def has_known_issuer(self, token: str) -> bool:
+        """Returns whether the token claims to be from one of the issuers. Verifies nothing."""
         if token in self._signed:
             return True
         if len(token) > MAX_TOKEN_BYTES or token.count(".") != 2:
@@ -142,7 +150,7 @@ class ServiceAccountTokens:
         return isinstance(issuer, str) and (issuer == LEGACY_ISSUER or issuer in self._issuers)
 
     async def verify(self, token: str, audiences: Sequence[str]) -> Verified:
-        """Returns the user and the common audiences. Raises InvalidTokenError. Only for tokens for which `is_ours` is true."""
+        """Returns the user and the common audiences. Requires `has_known_issuer`. Raises InvalidTokenError."""
         claims = self._signed.get(token)
         if claims is None:
             claims = self._check_signature(token)
@@ -159,7 +167,7 @@ class ServiceAccountTokens:
         common = tuple(each for each in audiences if each in claimed)
         if not common:
             raise InvalidTokenError(
-                f"token audiences {_listed(claimed)} is invalid for the target audiences {_listed(audiences)}"
+                f"token audiences {_format_list(claimed)} is invalid for the target audiences {_format_list(audiences)}"
             )
         user = await (self._check_legacy(token, claims) if is_legacy else self._check_objects(claims))
         return Verified(user, common)
@@ -183,25 +191,25 @@ class ServiceAccountTokens:
         raise InvalidTokenError("invalid signature")
 
     async def _check_objects(self, claims: Claims) -> User:
-        about = claims.get("kubernetes.io")
-        about = about if isinstance(about, dict) else {}
-        namespace, account = str(about.get("namespace", "")), about.get("serviceaccount") or {}
+        private_claims = claims.get("kubernetes.io")
+        private_claims = private_claims if isinstance(private_claims, dict) else {}
+        namespace, account = str(private_claims.get("namespace", "")), private_claims.get("serviceaccount") or {}
         name, uid = str(account.get("name", "")), str(account.get("uid", ""))
         if not namespace or not name or claims.get("sub") != f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}":
             raise InvalidTokenError("service account token has no valid subject")
         await self._check_account(namespace, name, uid)
         for field, plural in (("secret", "secrets"), ("pod", "pods")):
-            if field in about:
-                await self._check_bound(field, plural, namespace, about[field])
+            if field in private_claims:
+                await self._check_bound(field, plural, namespace, private_claims[field])
         extra: dict[str, tuple[str, ...]] = {}
         if claims.get("jti"):
             extra[CREDENTIAL_ID] = (f"JTI={claims['jti']}",)
-        if "pod" in about:
-            extra.update(_extra("pod", about["pod"]))
-        if "node" in about:
-            if "pod" not in about:
-                await self._check_bound("node", "nodes", "", about["node"])
-            extra.update(_extra("node", about["node"]))
+        if "pod" in private_claims:
+            extra.update(_extra("pod", private_claims["pod"]))
+        if "node" in private_claims:
+            if "pod" not in private_claims:
+                await self._check_bound("node", "nodes", "", private_claims["node"])
+            extra.update(_extra("node", private_claims["node"]))
         return service_account_user(namespace, name, uid, extra)
 
     async def _check_account(self, namespace: str, name: str, uid: str) -> None:
@@ -210,18 +218,18 @@ class ServiceAccountTokens:
             raise InvalidTokenError(f'serviceaccounts "{name}" not found')
         if self._is_deleted(found):
             raise InvalidTokenError(f"service account {namespace}/{name} has been deleted")
-        there = found["metadata"].get("uid", "")
-        if there != uid:
-            raise InvalidTokenError(f"service account UID ({there}) does not match claim ({uid})")
+        actual_uid = found["metadata"].get("uid", "")
+        if actual_uid != uid:
+            raise InvalidTokenError(f"service account UID ({actual_uid}) does not match claim ({uid})")
 
     async def _check_bound(self, field: str, plural: str, namespace: str, reference: Object) -> None:
         found = await self._lookup(plural, namespace, str(reference.get("name", "")))
         if found is None or self._is_deleted(found):
             raise InvalidTokenError(INVALIDATED)
-        there, claimed = found["metadata"].get("uid", ""), reference.get("uid", "")
-        if there != claimed:
+        actual_uid, claimed = found["metadata"].get("uid", ""), reference.get("uid", "")
+        if actual_uid != claimed:
             raise InvalidTokenError(
-                f"{field} UID ({there}) does not match service account {field} ref claim ({claimed})"
+                f"{field} UID ({actual_uid}) does not match service account {field} ref claim ({claimed})"
             )
 
     async def _check_legacy(self, token: str, claims: Claims) -> User:
@@ -238,12 +246,12 @@ class ServiceAccountTokens:
         return service_account_user(namespace, name, uid)
 
     def _is_deleted(self, obj: Object) -> bool:
-        at = obj["metadata"].get("deletionTimestamp")
-        return bool(at) and parse_time(at) + DELETION_LEEWAY_S < self._now_s()
+        timestamp = obj["metadata"].get("deletionTimestamp")
+        return bool(timestamp) and parse_time(timestamp) + DELETION_LEEWAY_S < self._now_s()
 
 
 def issue_for_secret(keys: SigningKeys, account: Object, secret_name: str) -> str:
-    """The token for a Secret of type kubernetes.io/service-account-token. It does not expire."""
+    """Returns the token for a Secret of type kubernetes.io/service-account-token. It does not expire."""
     metadata = account["metadata"]
     claims = {
         "iss": LEGACY_ISSUER,
@@ -272,8 +280,8 @@ def _audiences_of(claims: Claims) -> list[str]:
     return [claimed] if isinstance(claimed, str) else [str(each) for each in claimed]
 
 
-def _listed(texts: Sequence[str]) -> str:
-    return "[" + " ".join(f'"{text}"' for text in texts) + "]"
+def _format_list(values: Sequence[str]) -> str:
+    return "[" + " ".join(f'"{value}"' for value in values) + "]"
 
 
 def _holds(secret: Object, token: str) -> bool:

@@ -30,7 +30,7 @@ class KeyFileError(ValueError):
 
 
 class PublicKey:
-    """A key that verifies tokens. id: a hash of the key in DER format, as in Kubernetes."""
+    """A key that verifies tokens. `id` is a hash of the key in DER format, as in Kubernetes."""
 
     __slots__ = ("key", "id", "algorithm")
 
@@ -53,10 +53,15 @@ class PublicKey:
 
 
 class SigningKeys:
-    """The keys of a server. signing_file: a private key (PEM). key_files: more keys for verification, public or private."""
+    """The keys of a server.
+
+    Args:
+        signing_file: A file with a private key, in PEM.
+        key_files: Files with further keys for verification, public or private.
+    """
 
     def __init__(self, signing_file: str = "", key_files: Sequence[str] = ()) -> None:
-        """Raises KeyFileError."""
+        """Loads the key files. Raises KeyFileError."""
         self._private: Any = None
         self._public: list[PublicKey] | None = None
         if signing_file or key_files:

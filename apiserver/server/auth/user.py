@@ -1,6 +1,8 @@
-"""The identity of the user who sends a request. Upstream: apiserver/pkg/authentication/user.
+"""The identity of the user who sends a request.
 
 A User is the result of authentication or impersonation. It contains no credentials, so it can be logged.
+
+Upstream: apiserver/pkg/authentication/user.
 """
 
 from __future__ import annotations

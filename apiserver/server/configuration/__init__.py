@@ -1,4 +1,4 @@
-"""Dynamic configuration: the server follows CRDs, admission webhooks, policies and roles as they change.
+"""Dynamic configuration: the server watches CRDs, admission webhooks, policies and roles for changes.
 
 watches           watches the configuration objects, and reports changes
 custom_resources  serves the resources of CRDs, and writes their status
@@ -6,6 +6,8 @@ api_services      the APIServices of the groups that this server serves itself
 plugins           admission webhooks (webhook_calls) and policies; tracks whether any LimitRange or ResourceQuota exists
 authorizers       the authorization modes, such as RBAC and Node
 stored_index      an index of objects, such as roles, for authorization decisions
+
+Upstream: apiserver/pkg/admission/configuration and the controllers of apiextensions-apiserver.
 """
 
 from apiserver.server.configuration.api_services import GROUP as API_SERVICES

@@ -2,7 +2,7 @@
 
     kubectl get apiservices        v1.apps   Local   True
 
-The package aggregation handles APIServices of other servers.
+The `aggregation` package handles the APIServices of extension servers.
 
 Upstream: kube-aggregator/pkg/controllers/autoregister.
 """
@@ -25,10 +25,10 @@ _VERSION_PRIORITIES = {("", "v1"): 1, ("autoscaling", "v2"): 30, ("flowcontrol.a
 _VERSION_PRIORITY = 15
 
 
-async def keep_api_services(registry: Registry, catalog: Catalog) -> None:
-    """Creates missing objects, and deletes those of custom resources that are no longer served."""
+async def sync_api_services(registry: Registry, catalog: Catalog) -> None:
+    """Creates missing APIServices, and deletes those of custom resources that are no longer served."""
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")
-    wanted = {each["metadata"]["name"]: each for each in _wanted(catalog)}
+    wanted = {each["metadata"]["name"]: each for each in _desired_services(catalog)}
     known = {each.obj["metadata"]["name"]: each.obj for each in (await registry.list(resource)).items}
     missing = [service for name, service in wanted.items() if name not in known]
     await asyncio.gather(*(_create(registry, resource, service) for service in missing))
@@ -38,7 +38,7 @@ async def keep_api_services(registry: Registry, catalog: Catalog) -> None:
                 await registry.delete(resource, "", name, DeleteOptions())
 
 
-def _wanted(catalog: Catalog) -> list[Object]:
+def _desired_services(catalog: Catalog) -> list[Object]:
     services = []
     for group, versions in catalog.groups():
         if group == GROUP:

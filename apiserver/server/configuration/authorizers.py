@@ -53,14 +53,14 @@ def build_authorizer(modes: Sequence[str], registry: Registry) -> tuple[Authoriz
         if mode == "AlwaysDeny":
             found.append(ALWAYS_DENY)
             continue
-        build = _authorize_nodes if mode == "Node" else _authorize_by_roles
+        build = _build_node_authorizer if mode == "Node" else _build_rbac_authorizer
         authorizer, index = build(registry)
         found.append(authorizer)
         indexes.append(index)
-    return found[0] if len(found) == 1 else _first_of(found), indexes
+    return found[0] if len(found) == 1 else _union(found), indexes
 
 
-def _authorize_by_roles(registry: Registry) -> tuple[Authorizer, StoredIndex]:
+def _build_rbac_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
     roles = RoleIndex()
     stored = StoredIndex(registry, roles, ROLES)
 
@@ -79,7 +79,7 @@ def _authorize_by_roles(registry: Registry) -> tuple[Authorizer, StoredIndex]:
     return Authorizer(allows, decide, rules), stored
 
 
-def _authorize_nodes(registry: Registry) -> tuple[Authorizer, StoredIndex]:
+def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
     objects = NodeObjects()
     authorizer = NodeAuthorizer(objects, read_default_role("system:node"))
     stored = StoredIndex(registry, objects, OBJECTS_OF_NODES)
@@ -94,7 +94,7 @@ def _authorize_nodes(registry: Registry) -> tuple[Authorizer, StoredIndex]:
     return Authorizer(lambda access: decide(access).allowed, decide, lambda user, namespace: unknown), stored
 
 
-def _first_of(authorizers: Sequence[Authorizer]) -> Authorizer:
+def _union(authorizers: Sequence[Authorizer]) -> Authorizer:
     def decide(access: AuthorizationRequest) -> Decision:
         reasons = []
         for each in authorizers:

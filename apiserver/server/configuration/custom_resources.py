@@ -1,4 +1,4 @@
-"""Serves the custom resources of CustomResourceDefinitions (CRDs). Upstream: apiextensions-apiserver.
+"""Serves the custom resources of CustomResourceDefinitions (CRDs).
 
     a CRD changes ──▶ names and conditions ──▶ the catalog is replaced ──▶ the status is written (Established)
     it is deleted ──▶ its objects are deleted ──▶ its finalizer is removed ──▶ its resource is no longer served
@@ -7,6 +7,8 @@ Whenever a CRD changes, all CRDs are reconciled, so that several servers on one 
 results for unchanged CRDs are cached. The catalog is replaced before the status says Established, so that clients that
 wait for it do not get 404. If the spec of a CRD changes, the watches of its objects are closed, and clients start new
 ones.
+
+Upstream: apiextensions-apiserver/pkg/apiserver and apiextensions-apiserver/pkg/controller.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
     structural_condition,
 )
 from apiserver.objects.meta import Object, format_time, is_condition_true
-from apiserver.server.configuration.api_services import keep_api_services
+from apiserver.server.configuration.api_services import sync_api_services
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import DeleteOptions, Registry, Write, edited
 from kvcluster.process.tasks import cancel_tasks
@@ -45,13 +47,13 @@ RETRY_S = 0.5
 
 
 class CustomResources:
-    """Keeps the catalog up to date with the CRDs. builtin: the resources that are always served."""
+    """Syncs the catalog with the CRDs. `builtin` has the resources that are always served."""
 
     def __init__(self, registry: Registry, builtin: Catalog) -> None:
         self._registry = registry
         self._builtin = builtin
         self._resource = builtin.builtin(GROUP, VERSION, PLURAL)
-        self._watch = ConfigurationWatch(registry, self._resource, self._note)
+        self._watch = ConfigurationWatch(registry, self._resource, self._on_change)
         self._crds: list[Object] = []
         self._declared: dict[str, tuple[Any, list[Resource]]] = {}  # by uid: (what they depend on, the resources)
         # By uid: (generation, condition NonStructuralSchema).
@@ -63,10 +65,10 @@ class CustomResources:
         self._removals: dict[str, asyncio.Task[None]] = {}
 
     async def start(self) -> None:
-        """Returns when all established CRDs are served."""
+        """Starts the controller. Returns when all established CRDs are served."""
         await self._watch.start()
         await self._publish(self._crds)
-        await keep_api_services(self._registry, self._registry.catalog)
+        await sync_api_services(self._registry, self._registry.catalog)
         self._task = asyncio.get_running_loop().create_task(self._run(), name="custom resources")
 
     async def stop(self) -> None:
@@ -75,7 +77,7 @@ class CustomResources:
         self._task = None
         self._removals.clear()
 
-    def _note(self, crds: list[Object]) -> None:
+    def _on_change(self, crds: list[Object]) -> None:
         self._crds = crds
         self._changed.set()
 
@@ -97,7 +99,7 @@ class CustomResources:
         self._changed.set()
 
     async def _reconcile(self) -> None:
-        """Brings names, catalog and statuses in line with the CRDs, and starts deletions."""
+        """Reconciles names, catalog and statuses with the CRDs, and starts deletions."""
         crds = self._crds
         wanted = self._statuses(crds)
         is_changed = await self._publish([{**each, "status": wanted[each["metadata"]["uid"]]} for each in crds])
@@ -107,12 +109,12 @@ class CustomResources:
             if wanted[metadata["uid"]] != crd.get("status"):
                 try:
                     await self._write_status(crd, wanted[metadata["uid"]])
-                except StatusError as error:  # such as that of a webhook
+                except StatusError as error:  # for example, a webhook has denied it
                     rejected = error
             if metadata.get("deletionTimestamp") and FINALIZER in (metadata.get("finalizers") or ()):
                 self._remove_objects(crd)
         if is_changed:
-            await keep_api_services(self._registry, self._registry.catalog)
+            await sync_api_services(self._registry, self._registry.catalog)
         if rejected is not None:
             raise rejected
 
@@ -120,16 +122,16 @@ class CustomResources:
         return format_time(self._registry.clock.now_s())
 
     def _statuses(self, crds: list[Object]) -> dict[str, Object]:
-        """The status of each CRD, by uid. If two CRDs have the same name, the older one gets it."""
+        """Returns the status of each CRD, by UID. If the names of two CRDs conflict, the older CRD wins."""
         taken: dict[str, Names] = {}
         for crd in crds:
             names = taken.setdefault(crd["spec"]["group"], Names())
             names.take(crd["metadata"]["uid"], (crd.get("status") or {}).get("acceptedNames") or {})
-        made: dict[str, Object] = {}
-        for crd in sorted(crds, key=_age):
+        statuses: dict[str, Object] = {}
+        for crd in sorted(crds, key=_sort_key):
             metadata = crd["metadata"]
             if self._settled.get(metadata["uid"]) == metadata["resourceVersion"]:
-                made[metadata["uid"]] = crd["status"]
+                statuses[metadata["uid"]] = crd["status"]
                 continue
             status = accept_names(crd, taken[crd["spec"]["group"]], self._now())
             for type, condition in (
@@ -140,15 +142,15 @@ class CustomResources:
                     remove_condition(status, type)
                 else:
                     set_condition(status, condition, self._now())
-            made[metadata["uid"]] = status
+            statuses[metadata["uid"]] = status
             if status == crd.get("status") and is_condition_true(crd, "NamesAccepted"):
                 self._settled[metadata["uid"]] = metadata["resourceVersion"]
-        self._structural = {uid: found for uid, found in self._structural.items() if uid in made}
-        self._settled = {uid: version for uid, version in self._settled.items() if uid in made}
-        return made
+        self._structural = {uid: found for uid, found in self._structural.items() if uid in statuses}
+        self._settled = {uid: version for uid, version in self._settled.items() if uid in statuses}
+        return statuses
 
     def _structural_condition(self, crd: Object) -> Object | None:
-        """Checked once for each generation, because a large schema takes long."""
+        """Returns the NonStructuralSchema condition, cached per generation because a large schema is slow to check."""
         uid, generation = crd["metadata"]["uid"], crd["metadata"].get("generation", 0)
         known = self._structural.get(uid)
         if known is None or known[0] != generation:
@@ -192,9 +194,9 @@ class CustomResources:
         if declared.keys() == self._declared.keys() and all(declared[uid] is self._declared[uid] for uid in declared):
             return False
         served = [resource for _, resources in declared.values() for resource in resources]
-        gone = self._registry.serve(self._builtin.joined_by(served))
+        removed_caches = self._registry.serve(self._builtin.joined_by(served))
         self._declared = declared
-        for cache in gone:
+        for cache in removed_caches:
             await cache.stop()
         # A watch that follows a list needs the cache to be as old as the list.
         for hub in {resource.stored: None for resource in served}:
@@ -206,27 +208,27 @@ class CustomResources:
     def _remove_objects(self, crd: Object) -> None:
         uid, name = crd["metadata"]["uid"], crd["metadata"]["name"]
         if uid not in self._removals:
-            task = asyncio.get_running_loop().create_task(self._removal(uid, name), name=f"removing {name}")
+            task = asyncio.get_running_loop().create_task(self._finalize(uid, name), name=f"removing {name}")
             task.add_done_callback(lambda _: self._removals.pop(uid, None))
             self._removals[uid] = task
 
-    async def _removal(self, uid: str, name: str) -> None:
+    async def _finalize(self, uid: str, name: str) -> None:
         """Deletes the custom resources, waits until none is left, then removes the CRD's finalizer. Retries on failure."""
         while True:
             try:
                 _, resources = self._declared.get(uid, (None, []))
                 if resources:
-                    await self._update(name, lambda newest: self._with(newest, DELETION_IN_PROGRESS))
+                    await self._update(name, lambda newest: self._set_condition(newest, DELETION_IN_PROGRESS))
                 while resources:
-                    if await self._are_gone(_as_stored(resources)):
+                    if await self._delete_remaining(_storage_version(resources)):
                         break
                     await asyncio.sleep(RETRY_S)
-                return await self._update(name, self._released)
+                return await self._update(name, self._remove_finalizer)
             except Exception:
                 log.exception("removing the objects of %s", name)
                 await asyncio.sleep(RETRY_S)
 
-    async def _are_gone(self, resource: Resource) -> bool:
+    async def _delete_remaining(self, resource: Resource) -> bool:
         if resource.stored not in {each.stored for each in self._registry.catalog.resources(resource.group)}:
             return True  # another server deleted them
         page = await self._registry.list(resource)
@@ -235,11 +237,11 @@ class CustomResources:
             page = await self._registry.list(resource)
         return not page.items
 
-    def _with(self, crd: Object, condition: Object) -> None:
+    def _set_condition(self, crd: Object, condition: Object) -> None:
         set_condition(crd.setdefault("status", {}), condition, self._now())
 
-    def _released(self, crd: Object) -> None:
-        self._with(crd, DELETION_DONE)
+    def _remove_finalizer(self, crd: Object) -> None:
+        self._set_condition(crd, DELETION_DONE)
         metadata = crd["metadata"]
         metadata["finalizers"] = [each for each in metadata.get("finalizers") or () if each != FINALIZER]
         if not metadata["finalizers"]:
@@ -254,7 +256,7 @@ def _declare(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | N
 
     is_terminating = depends_on[-1]
     if known is not None and known[1] and is_terminating and known[0][:-1] == depends_on[:-1]:
-        return as_terminating(known[1])  # watches go on, and get the deletions
+        return as_terminating(known[1])  # watches continue, and receive the deletions
     try:
         resources = declare_custom(crd)
         if is_terminating and not resources:  # no version is served, but the objects have to be deleted
@@ -266,12 +268,12 @@ def _declare(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | N
     return as_terminating(resources) if is_terminating else resources
 
 
-def _as_stored(resources: list[Resource]) -> Resource:
-    """The storage version, which needs no conversion, so that a broken conversion webhook does not block the removal."""
+def _storage_version(resources: list[Resource]) -> Resource:
+    """Returns the storage version, which needs no conversion, so that a broken conversion webhook does not block the removal."""
     return next((each for each in resources if each.version == each.stored.version), resources[0])
 
 
-def _age(crd: Object) -> tuple[bool, str, str]:
-    """A sort key: established CRDs first, then the older ones."""
+def _sort_key(crd: Object) -> tuple[bool, str, str]:
+    """Returns a sort key that puts established CRDs first, then older ones."""
     metadata = crd["metadata"]
     return not is_condition_true(crd, "Established"), metadata.get("creationTimestamp", ""), metadata["name"]

@@ -1,4 +1,7 @@
-"""Admission plugins that depend on stored objects: webhooks, policies, LimitRanges and ResourceQuotas."""
+"""Admission plugins that depend on stored objects: webhooks, policies, LimitRanges and ResourceQuotas.
+
+Upstream: apiserver/pkg/admission/configuration.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from apiserver.server.upstreams import ServiceAddresses
 
 
 class StoredWebhooks:
-    """The admission plugins for webhooks, and their connections. decide: the server's authorizer. Must be closed."""
+    """The webhook admission plugins and their connections, which `close` releases. `decide` is the authorizer."""
 
     def __init__(
         self, registry: Registry, watches: ConfigurationWatches, addresses: ServiceAddresses, decide: Decide
@@ -34,7 +37,7 @@ class StoredWebhooks:
         self.plugins: tuple[Plugin, ...] = build_webhook_plugins(mutating, validating)
 
     async def call(self, client: Object, review: Object, timeout_s: float) -> object:
-        """See WebhookCalls."""
+        """Posts a review to a webhook, and returns the decoded response. Raises CallError."""
         if self._calls is None:
             from apiserver.server.configuration.webhook_calls import WebhookCalls  # loads aiohttp
 
@@ -47,7 +50,7 @@ class StoredWebhooks:
 
 
 def build_policy_plugins(registry: Registry, watches: ConfigurationWatches, decide: Decide) -> tuple[Plugin, ...]:
-    """The admission plugins for policies, which `watches` configure. decide: the server's authorizer."""
+    """Builds the admission policy plugins, which `watches` configure. `decide` is the server's authorizer."""
     mutating = MutatingPolicies(registry.versions_of, decide)
     validating = ValidatingPolicies(registry.versions_of, decide)
     watches.add_admission("mutatingadmissionpolicies", mutating.configure)
@@ -58,22 +61,22 @@ def build_policy_plugins(registry: Registry, watches: ConfigurationWatches, deci
 
 
 class EmptyResources:
-    """Tracks which resources have no objects, so that writes in a cluster without LimitRanges or quotas need not look for them.
+    """Tracks which resources have no objects, so that writes can skip the lookup of LimitRanges or quotas.
 
-    plurals: resources of the core group to track. Before the watches start, all of them count as having objects.
+    `plurals` are the core resources to track. Before the watches start, all of them count as non-empty.
     """
 
     def __init__(self, registry: Registry, watches: ConfigurationWatches, *plurals: str) -> None:
         self._registry = registry
-        self._lacking: set[str] = set()
+        self._empty: set[str] = set()
         for plural in plurals:
-            watches.add("", plural, partial(self._note, plural))
+            watches.add("", plural, partial(self._on_change, plural))
 
-    def _note(self, plural: str, objects: list[Object]) -> None:
+    def _on_change(self, plural: str, objects: list[Object]) -> None:
         if self.lacks(plural) == bool(objects):
-            (self._lacking.discard if objects else self._lacking.add)(plural)
+            (self._empty.discard if objects else self._empty.add)(plural)
             self._registry.renew_admission()
 
     def lacks(self, plural: str) -> bool:
-        """Whether the resource has no objects."""
-        return plural in self._lacking
+        """Returns whether the resource has no objects."""
+        return plural in self._empty

@@ -1,7 +1,9 @@
-"""An index of stored objects, such as roles, that follows their watch caches.
+"""An index of stored objects, such as roles, that is synced from their watch caches.
 
-Before each decision, `refresh` gives the index the changes that the caches have seen since the last one. If a cache has lost the
-watch of the store, it is listed again, and the index keeps its last state until then.
+Before each decision, `refresh` applies the changes that the caches have received since the last one. If a cache has
+lost its watch on the store, it relists, and the index keeps its last state until then.
+
+Upstream uses informers for this.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from kvcluster.process.tasks import cancel_tasks
 
 
 class ObjectIndex(Protocol):
-    """Gets every change of the objects. plural: of their resource."""
+    """An index that receives every change of its objects. `plural` names their resource."""
 
     def set(self, plural: str, namespace: str, name: str, obj: Object | None) -> None:
         """Adds or updates an object, or deletes it if `obj` is None."""
@@ -31,7 +33,7 @@ class ObjectIndex(Protocol):
 
 @dataclass(slots=True)
 class _IndexedCache:
-    """A watch cache, and the state of it that the index has."""
+    """A watch cache, and the listing and revision up to which it is indexed."""
 
     plural: str
     cache: WatchCache
@@ -40,7 +42,7 @@ class _IndexedCache:
 
 
 class StoredIndex:
-    """Keeps an index current. resources: (group, plural) of its objects. `start` has to return before the first `refresh`."""
+    """Keeps an index in sync. `resources` are (group, plural) pairs. Await `start` before the first `refresh`."""
 
     def __init__(self, registry: Registry, index: ObjectIndex, resources: Sequence[tuple[str, str]]) -> None:
         self._index = index
@@ -50,7 +52,7 @@ class StoredIndex:
         self._listing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Propagates store errors."""
+        """Starts the watch caches and fills the index. Propagates store errors."""
         for group, plural in self._resources:
             cache = await self._registry.cache(self._registry.catalog.builtin(group, "v1", plural))
             self._caches.append(_IndexedCache(plural, cache))
@@ -64,7 +66,7 @@ class StoredIndex:
         for each in self._caches:
             cache = each.cache
             if not cache.is_listed:
-                self._list_again()
+                self._relist()
             elif cache.changed_revision != each.revision or cache.listings != each.listing:
                 self._update_index(each)
 
@@ -81,7 +83,7 @@ class StoredIndex:
                 self._index.set(plural, metadata.get("namespace", ""), metadata["name"], obj)
         indexed.listing, indexed.revision = cache.listings, cache.changed_revision
 
-    def _list_again(self) -> None:
+    def _relist(self) -> None:
         if self._listing is None or self._listing.done():
             self._listing = asyncio.get_running_loop().create_task(self._list(), name="listing objects of an index")
 
@@ -90,4 +92,4 @@ class StoredIndex:
             for each in self._caches:
                 await each.cache.start()
         except (KvClusterError, StatusError, OSError, TimeoutError):
-            pass  # the next decision lists again
+            pass  # the next decision relists

@@ -2,6 +2,8 @@
 
 An object written through this server takes effect before the client gets the response. One written by another server on the same
 store takes effect when the watch cache receives it.
+
+Upstream: apiserver/pkg/admission/configuration.
 """
 
 from __future__ import annotations
@@ -23,14 +25,14 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 0.5
 """The backoff between attempts to reach the store."""
-EFFECT_S = 1.0
-"""How long a write waits until it takes effect."""
+PROPAGATION_TIMEOUT_S = 1.0
+"""The maximum time that a write waits to take effect."""
 
 OnChange = Callable[[list[Object]], object]
 
 
 class _NoLines:
-    """Renders nothing, because only the fact that something has changed matters."""
+    """An event renderer that produces no output, because subscribers only need the notification."""
 
     key: Hashable = "no lines"
 
@@ -47,11 +49,11 @@ class ConfigurationWatch:
         self._on_change = on_change
         self._seen: tuple[int, int] | None = None
         self._changed = asyncio.Event()
-        self._is_over = False
+        self._is_closed = False
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Propagates store errors."""
+        """Subscribes to the watch cache. Propagates store errors."""
         await self._subscribe()
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"watching {self.resource.plural}")
 
@@ -60,16 +62,16 @@ class ConfigurationWatch:
             await cancel_tasks([self._task])
 
     async def reach(self, revision: int) -> None:
-        """Waits until `on_change` was called with the state at this revision, at most EFFECT_S."""
+        """Waits until `on_change` was called with the state at this revision, or PROPAGATION_TIMEOUT_S has passed."""
         cache = await self._registry.cache(self.resource)
-        if await cache.store_watch.reach(revision, EFFECT_S):
+        if await cache.store_watch.reach(revision, PROPAGATION_TIMEOUT_S):
             self._call_if_changed(cache)
 
     async def _subscribe(self) -> None:
         cache = await self._registry.cache(self.resource)
         subscriber = cache.subscribe(cache.revision, _NoLines.key, None, _NoLines(), is_first=False)
-        self._is_over = False
-        subscriber.attach(self._note_change, self._note_end)
+        self._is_closed = False
+        subscriber.attach(self._on_event, self._on_close)
         self._call_if_changed(cache)
 
     def _call_if_changed(self, cache: WatchCache) -> None:
@@ -82,12 +84,12 @@ class ConfigurationWatch:
         except Exception:  # a newer server may have accepted it
             log.exception("%s cannot be used", self.resource.plural)
 
-    def _note_change(self, lines: EncodedLines) -> bool:
+    def _on_event(self, lines: EncodedLines) -> bool:
         self._changed.set()
         return True
 
-    def _note_end(self, error: StatusError | None) -> None:
-        self._is_over = True
+    def _on_close(self, error: StatusError | None) -> None:
+        self._is_closed = True
         self._changed.set()
 
     async def _run(self) -> None:
@@ -95,7 +97,7 @@ class ConfigurationWatch:
             await self._changed.wait()
             self._changed.clear()
             try:
-                if self._is_over:
+                if self._is_closed:
                     await self._subscribe()
                 self._call_if_changed(await self._registry.cache(self.resource))
             except (StatusError, KvClusterError, OSError, TimeoutError):
@@ -103,7 +105,7 @@ class ConfigurationWatch:
                 self._changed.set()
 
 
-class _EffectOfWrites:
+class _PropagationHook:
     """Makes the registry wait, at the end of each write of a resource, until the write has taken effect.
 
     It is called as an Allocator, the registry's only hook around writes, and allocates nothing.
@@ -145,11 +147,11 @@ class ConfigurationWatches:
         self.add("admissionregistration.k8s.io", plural, on_change)
 
     def effects(self) -> Mapping[str, Allocator]:
-        """The hooks that make writes wait until they take effect, by storage prefix, for `Registry.extend`."""
-        return {watch.resource.storage_prefix: _EffectOfWrites(watch) for watch in self._watches}
+        """Returns the hooks that make writes wait until they take effect, by storage prefix, for `Registry.extend`."""
+        return {watch.resource.storage_prefix: _PropagationHook(watch) for watch in self._watches}
 
     async def start(self) -> None:
-        """Propagates store errors."""
+        """Starts all watches. Propagates store errors."""
         for watch in self._watches:
             await watch.start()
 

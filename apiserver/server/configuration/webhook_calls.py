@@ -1,6 +1,8 @@
 """The HTTP client for admission and conversion webhooks: posts a review to a URL or a Service.
 
-Source of the messages: Kubernetes client-go rest/request.go, apimachinery api/errors (NewGenericServerResponse).
+The messages follow client-go/rest/request.go and apimachinery/pkg/api/errors (NewGenericServerResponse).
+
+Upstream: apiserver/pkg/util/webhook.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from apiserver.server.admission import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
-"""Limit of a response. It is high because a conversion webhook responds with a whole list."""
+"""The maximum response size. It is high because a conversion webhook responds with a whole list."""
 _HEADERS = {
     "Accept": "application/json, */*",
     "Accept-Encoding": "identity",
@@ -36,55 +38,55 @@ _STATUSES = {
     504: "the server was unable to return a response in the time allotted, but may still be processing the request",
 }
 MAX_IDLE = 64
-"""The number of idle connections in the pool."""
+"""The maximum number of idle connections in the pool."""
 
 
 class WebhookCalls:
-    """Calls webhooks, and keeps connections to them. Must be closed."""
+    """An HTTP client for webhooks, with a connection pool. It must be closed."""
 
     def __init__(self, addresses: ServiceAddresses) -> None:
         self._addresses = addresses
         self._idle: list[tuple[tuple[Upstream, str], aiohttp.ClientSession]] = []  # each with one connection
 
     async def __call__(self, client: Object, review: Object, timeout_s: float) -> object:
-        """The decoded body of the response. client: a `clientConfig`. Raises CallError."""
+        """Posts a review, and returns the decoded response body. `client` is a `clientConfig`. Raises CallError."""
         service, body = client.get("service"), encode(review)
         query = f"?timeout={timeout_s:g}s"
         url = str(client["url"]) if service is None else _service_url(service)
         try:
             async with asyncio.timeout(timeout_s):
                 if service is None:
-                    parts = urlsplit(url)
-                    upstream, target = Upstream(f"{parts.scheme}://{parts.netloc}"), url
+                    parsed = urlsplit(url)
+                    upstream, target = Upstream(f"{parsed.scheme}://{parsed.netloc}"), url
                 else:
                     port = service.get("port") or 443
                     upstream = await self._addresses.resolve(service["namespace"], service["name"], port)
                     target = f"{upstream.url}{service.get('path') or '/'}"
                 status, response = await self._post(upstream, client.get("caBundle") or "", f"{target}{query}", body)
         except TimeoutError:
-            why = "context deadline exceeded"
+            reason = "context deadline exceeded"
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            why = str(error) or "EOF"
+            reason = str(error) or "EOF"
         except StatusError as error:
-            why = error.message
+            reason = error.message
         else:
             return _read(status, response)
-        raise CallError(f'Post "{url}{query}": {why}')
+        raise CallError(f'Post "{url}{query}": {reason}')
 
-    async def _post(self, upstream: Upstream, authorities: str, url: str, body: bytes) -> tuple[int, bytes]:
-        """Returns the status and body of the response. `authorities` is a caBundle; raises ValueError if it is invalid."""
-        key = (upstream, authorities)
-        at = next((at for at, (known, _) in enumerate(self._idle) if known == key), None)
-        if at is not None:
-            session = self._idle.pop(at)[1]
+    async def _post(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes) -> tuple[int, bytes]:
+        """Returns the status and body of the response. `ca_bundle` is a caBundle; raises ValueError if it is invalid."""
+        key = (upstream, ca_bundle)
+        index = next((index for index, (known, _) in enumerate(self._idle) if known == key), None)
+        if index is not None:
+            session = self._idle.pop(index)[1]
         else:
-            tls = tls_context(authorities) if upstream.url.startswith("https:") else None
+            tls = tls_context(ca_bundle) if upstream.url.startswith("https:") else None
             session = open_session(upstream, tls, keeps_connections=True)
         try:
             try:
                 response = await _post(session, url, body)
             except aiohttp.ServerDisconnectedError:
-                if at is None:
+                if index is None:
                     raise
                 response = await _post(session, url, body)  # the server had closed the idle connection
         except BaseException:
@@ -102,7 +104,7 @@ class WebhookCalls:
 
 
 def _service_url(service: Object) -> str:
-    """The URL that errors show; the webhook's certificate must be valid for its host."""
+    """Returns the URL that errors show; the webhook's certificate must be valid for its host."""
     port, path = service.get("port") or 443, service.get("path") or "/"
     return f"https://{service['name']}.{service['namespace']}.svc:{port}{path}"
 
@@ -113,13 +115,13 @@ async def _post(session: aiohttp.ClientSession, url: str, body: bytes) -> tuple[
 
 
 async def _receive(response: aiohttp.ClientResponse) -> bytes:
-    pieces, size = [], 0
-    async for piece in response.content.iter_any():
-        pieces.append(piece)
-        size += len(piece)
+    chunks, size = [], 0
+    async for chunk in response.content.iter_any():
+        chunks.append(chunk)
+        size += len(chunk)
         if size > MAX_RESPONSE_BYTES:
             raise ValueError(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
-    return b"".join(pieces)
+    return b"".join(chunks)
 
 
 def _read(status: int, body: bytes) -> object:
@@ -128,6 +130,6 @@ def _read(status: int, body: bytes) -> object:
     if status in _STATUSES:
         raise CallError(_STATUSES[status])
     if status >= 500:
-        text = json.dumps(body.decode(errors="replace").strip()[:2048] or "unknown")
-        raise CallError(f"an error on the server ({text}) has prevented the request from succeeding")
+        quoted_body = json.dumps(body.decode(errors="replace").strip()[:2048] or "unknown")
+        raise CallError(f"an error on the server ({quoted_body}) has prevented the request from succeeding")
     raise CallError(f"the server responded with the status code {status} but did not return more information")

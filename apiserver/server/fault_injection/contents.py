@@ -9,7 +9,7 @@ from apiserver.server.http import Request, RequestInfo, decode_content, selected
 
 
 def find_metadata(body: bytes, media_type: str = "") -> dict[str, Any]:
-    """The metadata of the object in a body; {} if there is none."""
+    """Returns the metadata of the object in a body; {} if there is none."""
     try:
         obj = decode_content(body, media_type)
     except Exception:  # the server rejects such a body later
@@ -26,7 +26,7 @@ async def read_body(request: Request) -> None:
 
 
 def object_name(info: RequestInfo, query: Mapping[str, str], body: bytes = b"", media_type: str = "") -> str:
-    """The name of the object that a request is for; "" for a collection, or if the server generates the name."""
+    """Returns the name of the object that a request is for; "" for a collection, or if the server generates the name."""
     if info.name:
         return info.name
     if info.verb != "create":
@@ -36,5 +36,5 @@ def object_name(info: RequestInfo, query: Mapping[str, str], body: bytes = b"", 
 
 
 def sent_name(request: Request) -> str:
-    """The `object_name` of a request whose body has been read."""
+    """Returns the `object_name` of a request whose body has been read."""
     return object_name(request.info, request.query, request.body, request.headers.get("content-type", ""))

@@ -47,25 +47,25 @@ class ApiFaults:
         return bool(self._rules)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
-        response = await (self._pass(request, serve, self._rules) if self._rules else serve(request))
+        response = await (self._dispatch(request, serve, self._rules) if self._rules else serve(request))
         return self._watches.follow(request, response) if request.info.verb == "watch" else response
 
-    async def _pass(self, request: Request, serve: Serve, rules: tuple[RequestRule, ...]) -> Response:
+    async def _dispatch(self, request: Request, serve: Serve, rules: tuple[RequestRule, ...]) -> Response:
         """Passes the request to the first rule that applies; the rule may pass it on to the rules after it."""
         try:
             for index, rule in enumerate(rules, 1):
                 if await rule.try_match(request):
-                    return await rule.respond(request, partial(self._pass, serve=serve, rules=rules[index:]))
+                    return await rule.respond(request, partial(self._dispatch, serve=serve, rules=rules[index:]))
         except StatusError as error:  # the body cannot be read
             return error_response(error, request.headers.get("accept", ""))
         return await serve(request)
 
     def _add(self, title: str, act: Act, requests: FaultMatch) -> FaultRule:
-        rule = RequestRule(title, act, self._forget, self._random, self._registry.catalog, **requests)
+        rule = RequestRule(title, act, self._remove_rule, self._random, self._registry.catalog, **requests)
         self._rules = (*self._rules, rule)
         return rule
 
-    def _forget(self, rule: FaultRule) -> None:
+    def _remove_rule(self, rule: FaultRule) -> None:
         self._rules = tuple(each for each in self._rules if each is not rule)
 
     # ---- request faults ----

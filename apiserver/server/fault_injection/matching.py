@@ -2,7 +2,7 @@
 
     verb="create", resource="jobs"                     POST of a job
     resource="pods/status", namespace="shop"           everything done to the status of the pods there
-    resource="deploy"                                  a resource has all the names that kubectl knows
+    resource="deploy"                                  a resource has all the names that kubectl accepts
     resource="widgets.example.com", name="blue-*"      `*` is a wildcard in every field
     user_agent="my-operator"                           the client my-operator, in any version
 
@@ -25,7 +25,7 @@ from apiserver.server.http import RequestInfo
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
 OWN_VERSION = "/kvcluster/"
-"""Marks the user agents of built-in components, such as "kube-controller-manager/kvcluster/job-controller"."""
+"""The marker in the user agents of built-in components, such as "kube-controller-manager/kvcluster/job-controller"."""
 
 
 class Match(TypedDict, total=False):
@@ -49,14 +49,14 @@ class Match(TypedDict, total=False):
 
 
 def is_own(user_agent: str) -> bool:
-    """Whether a request comes from the cluster's own scheduler, controllers or nodes."""
+    """Returns whether a request comes from the cluster's own scheduler, controllers or nodes."""
     return OWN_VERSION in f"{user_agent}/"
 
 
 class RequestMatcher:
     """A compiled `Match`. Raises ValueError for an unknown verb, and for a resource that is not served."""
 
-    __slots__ = ("text", "names_objects", "_agent", "_name", "_namespace", "_resource", "_subresource", "_verb")
+    __slots__ = ("description", "names_objects", "_agent", "_name", "_namespace", "_resource", "_subresource", "_verb")
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class RequestMatcher:
             "verb": verb, "resource": resource, "subresource": subresource, "namespace": namespace, "name": name,
             "user_agent": user_agent,
         }  # fmt: skip
-        self.text = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
+        self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self.names_objects = bool(name)
         """Whether the matcher needs the name of the object."""
         self._verb = _compile(verb)
@@ -93,8 +93,9 @@ class RequestMatcher:
         self._agent = _compile(user_agent)
 
     def covers(self, info: RequestInfo, user_agent: str, read_name: Callable[[], str]) -> bool:
-        """Whether a request matches. `read_name` returns the object's name; it is called lazily, since it may decode a
-        body.
+        """Returns whether a request matches.
+
+        `read_name` returns the object's name. It is called lazily, since it may decode a body.
         """
         if self._agent is None:
             if is_own(user_agent):
@@ -123,8 +124,8 @@ def _compile(pattern: str) -> Callable[[str], bool] | None:
         return None
     if "*" not in pattern:
         return pattern.__eq__
-    expression = re.compile(".*".join(re.escape(suffix) for suffix in pattern.split("*")), re.DOTALL)
-    return lambda text: expression.fullmatch(text) is not None
+    expression = re.compile(".*".join(re.escape(literal) for literal in pattern.split("*")), re.DOTALL)
+    return lambda value: expression.fullmatch(value) is not None
 
 
 def _find_plural(name: str, catalog: Catalog) -> str:
@@ -132,11 +133,11 @@ def _find_plural(name: str, catalog: Catalog) -> str:
     known: dict[str, str] = {}
     for resource in catalog.resources():
         known[f"{resource.plural}.{resource.group}"] = f"{resource.plural}.{resource.group}"
-        for also in (resource.kind.lower(), resource.singular, *resource.short_names):
-            known.setdefault(also, resource.plural)
+        for alias in (resource.kind.lower(), resource.singular, *resource.short_names):
+            known.setdefault(alias, resource.plural)
         known[resource.plural] = resource.plural
     if name.lower() in known:
         return known[name.lower()]
-    near = dict.fromkeys(known[each] for each in get_close_matches(name.lower(), known, n=3))
-    hint = f"Did you mean {' or '.join(near)}?" if near else "`kubectl api-resources` lists them."
+    suggestions = dict.fromkeys(known[each] for each in get_close_matches(name.lower(), known, n=3))
+    hint = f"Did you mean {' or '.join(suggestions)}?" if suggestions else "`kubectl api-resources` lists them."
     raise ValueError(f"no resource {name!r} is served. {hint} Write {name + '*'!r} for one that will be served later")

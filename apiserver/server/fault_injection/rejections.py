@@ -1,4 +1,7 @@
-"""Injected errors: for each HTTP status code, the Status that Kubernetes sends for such a request."""
+"""Injected errors: for each HTTP status code, the Status that Kubernetes sends for such a request.
+
+Upstream: the errors in apimachinery/pkg/api/errors.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,8 @@ from apiserver.server.auth import rejection
 from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, authorization_request
 
-INJECTED = "a fault that was asked for"
-"""Stands in for the cause in the messages of Kubernetes."""
+INJECTED = "injected fault"
+"""The placeholder for the cause in Kubernetes' error messages."""
 RETRY_AFTER_S = 1
 
 
@@ -58,8 +61,8 @@ def _invalid(request: Request, catalog: Catalog) -> StatusError:
 
 
 def _expired(request: Request, catalog: Catalog) -> StatusError:
-    what = "watch" if request.info.verb == "watch" else "list"
-    return expired(f"The resourceVersion for the provided {what} is too old.")
+    operation = "watch" if request.info.verb == "watch" else "list"
+    return expired(f"The resourceVersion for the provided {operation} is too old.")
 
 
 _TIMEOUT = "Timeout: request did not complete within requested timeout - context deadline exceeded"

@@ -25,7 +25,7 @@ from apiserver.server.registry import Registry
 from kvcluster.timing.clock import Clock
 
 MAX_REQUESTS = 10_000
-"""How many requests are kept, plus as many of the cluster's own components. Beyond that the oldest is dropped."""
+"""The number of requests to keep, plus as many from built-in components. Beyond it, the oldest is dropped."""
 MAX_CONTENT_BYTES = 32 * 1024 * 1024
 """The total size of the bodies that are kept. Beyond it the oldest bodies are dropped."""
 
@@ -51,6 +51,11 @@ class LoggedRequest:
         user_agent: The User-Agent header.
         status: The HTTP status code; 0 if there was no response.
         faults: The faults that were injected, such as "fail 500"; for a watch, also later ones.
+
+    Example:
+
+        request = await requests.wait(verb="patch", resource="deployments")
+        print(request.status, request.json())
     """
 
     __slots__ = (
@@ -136,7 +141,7 @@ class LoggedRequest:
         """The size in bytes of the request and response bodies that this entry keeps."""
         return len(self._body or b"") + len(self._response_body or b"")
 
-    def forget_bodies(self) -> None:
+    def drop_bodies(self) -> None:
         """Drops the bodies to save memory. Afterwards `body` and `json` raise LookupError."""
         self._body = self._response_body = None
 
@@ -151,7 +156,7 @@ class LoggedRequest:
         )  # fmt: skip
 
     def __repr__(self) -> str:
-        """A line of an access log."""
+        """Formats the request as a line of an access log."""
         query = "&".join(f"{name}={value}" for name, value in self.query.items())
         address = f"{self.path}?{query}" if query else self.path
         agent = self.user_agent or "-"
@@ -177,7 +182,7 @@ class RequestLog:
         self._registry = registry
         self._clock = clock
         self._number = 0
-        self._waiting: dict[int, tuple[float, Request]] = {}  # in flight, with the time of arrival
+        self._in_flight: dict[int, tuple[float, Request]] = {}  # in flight, with the time of arrival
         self._requests: deque[LoggedRequest] = deque(maxlen=size)
         self._own: deque[LoggedRequest] = deque(maxlen=size)
         self._with_bodies: deque[LoggedRequest] = deque()
@@ -188,16 +193,16 @@ class RequestLog:
         clock = self._clock
         number = self._number
         time_s = clock.now_s()
-        began_s = clock.monotonic_s()
+        started_s = clock.monotonic_s()
         self._number += 1
-        self._waiting[number] = time_s, request
+        self._in_flight[number] = time_s, request
         response = None
         try:
             response = await serve(request)
             return response
         finally:
-            del self._waiting[number]
-            self._add(LoggedRequest(number, time_s, clock.monotonic_s() - began_s, request, response))
+            del self._in_flight[number]
+            self._add(LoggedRequest(number, time_s, clock.monotonic_s() - started_s, request, response))
 
     def _add(self, logged: LoggedRequest) -> None:
         (self._own if is_own(logged.user_agent) else self._requests).append(logged)
@@ -208,7 +213,7 @@ class RequestLog:
             while self._kept_bytes > MAX_CONTENT_BYTES:
                 oldest = self._with_bodies.popleft()
                 self._kept_bytes -= oldest.kept_bytes
-                oldest.forget_bodies()
+                oldest.drop_bodies()
         self._has_grown.set()  # wakes the current waiters
         self._has_grown.clear()
 
@@ -269,8 +274,10 @@ class RequestLog:
             ValueError: The verb or the resource is unknown.
         """
         matcher = RequestMatcher(self._registry.catalog, **match)
-        waiting = [LoggedRequest(number, time_s, 0.0, each, None) for number, (time_s, each) in self._waiting.items()]
-        found = _in_order([*self._find(matcher), *(each for each in waiting if each.matches(matcher))])[-count:]
+        in_flight = [
+            LoggedRequest(number, time_s, 0.0, each, None) for number, (time_s, each) in self._in_flight.items()
+        ]
+        found = _in_order([*self._find(matcher), *(each for each in in_flight if each.matches(matcher))])[-count:]
         rows = [("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT"), *(each.cells for each in found)]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
@@ -297,8 +304,8 @@ class RequestLog:
                     await self._has_grown.wait()
         except TimeoutError:
             raise TimeoutError(
-                f"{len(found)} of {count} requests came within {timeout_s:g} s ({matcher.text}). The last of all clients:"
-                f"\n{self.tail(5)}"
+                f"{len(found)} of {count} requests arrived within {timeout_s:g} s ({matcher.description}). "
+                f"The latest requests of all clients:\n{self.tail(5)}"
             ) from None
         return found
 

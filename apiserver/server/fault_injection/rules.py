@@ -54,12 +54,12 @@ class FaultRule:
         is_over: Whether the rule has ended.
     """
 
-    def __init__(self, title: str, matcher: RequestMatcher, forget: Callable[[FaultRule], object]) -> None:
+    def __init__(self, title: str, matcher: RequestMatcher, on_end: Callable[[FaultRule], object]) -> None:
         self.hits = 0
         self.is_over = False
         self.title = title
         self.matcher = matcher
-        self._forget = forget
+        self._on_end = on_end
         self._was_hit = asyncio.Event()
 
     def hit(self, count: int = 1) -> None:
@@ -88,7 +88,7 @@ class FaultRule:
         """Ends the fault, and releases the requests or events that it holds. This method is idempotent."""
         if not self.is_over:
             self.is_over = True
-            self._forget(self)
+            self._on_end(self)
 
     def __enter__(self) -> Self:
         return self
@@ -98,7 +98,7 @@ class FaultRule:
 
     def __repr__(self) -> str:
         state = "over" if self.is_over else "active"
-        return f"<{self.title}({self.matcher.text}): {state}, {self.hits} hits>"
+        return f"<{self.title}({self.matcher.description}): {state}, {self.hits} hits>"
 
 
 Act = Callable[["RequestRule", Request, Serve], Awaitable[Response]]
@@ -122,7 +122,7 @@ class RequestRule(FaultRule):
         self,
         title: str,
         act: Act,
-        forget: Callable[[FaultRule], object],
+        on_end: Callable[[FaultRule], object],
         random: Random,
         catalog: Catalog,
         *,
@@ -138,21 +138,24 @@ class RequestRule(FaultRule):
             raise ValueError("nth means one request: leave out times")
         if not 0 < probability <= 1:
             raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
-        super().__init__(title, RequestMatcher(catalog, **match), forget)
+        super().__init__(title, RequestMatcher(catalog, **match), on_end)
         self._act = act
         self._random = random
         self._nth = nth
         self._limit = 1 if nth is not None else times
         self._probability = probability
         self._matched = 0
-        self._acting = 0
+        self._in_flight = 0
         self._held: dict[asyncio.Future[None], None] = {}
 
     async def try_match(self, request: Request) -> bool:
-        """Whether the rule applies to this request; if so, call `respond`. Raises StatusError if the body is too large."""
+        """Returns whether the rule applies to this request; if so, call `respond`.
+
+        Raises StatusError if the body is too large.
+        """
         if self.matcher.names_objects and request.info.verb == "create":
             await read_body(request)
-        if self.is_over or self._is_used_up:
+        if self.is_over or self._is_exhausted:
             return False
         agent = request.headers.get("user-agent", "")
         if not self.matcher.covers(request.info, agent, lambda: sent_name(request)):
@@ -167,16 +170,16 @@ class RequestRule(FaultRule):
         return True
 
     @property
-    def _is_used_up(self) -> bool:
+    def _is_exhausted(self) -> bool:
         return self._limit is not None and self.hits >= self._limit
 
     async def respond(self, request: Request, serve: Serve) -> Response:
-        self._acting += 1
+        self._in_flight += 1
         try:
             return await self._act(self, request, serve)
         finally:
-            self._acting -= 1
-            if self._is_used_up and not self._acting:
+            self._in_flight -= 1
+            if self._is_exhausted and not self._in_flight:
                 self.end()
 
     async def hold(self, clock: FaultClock, seconds: float | None = None) -> None:

@@ -15,7 +15,7 @@ MAX_HELD_BYTES = 64 * 1024 * 1024
 
 
 class CutBody:
-    """A BodyStream: half of a response, or the first events of a watch; then the connection breaks."""
+    """A BodyStream that sends half of a response, or the first events of a watch, and then aborts the connection."""
 
     def __init__(self, response: Response) -> None:
         self._response = response
@@ -48,7 +48,7 @@ class HeldOutlet:
         self._clock = clock
         self._delay_s = delay_s
         self._count = count
-        self._held: deque[EncodedLines | None] = deque()  # None: the regular end
+        self._held: deque[EncodedLines | None] = deque()  # None stands for the end of the stream
         self._bytes = 0
         self._timers: deque[CancellableTimer] = deque()
 
@@ -57,22 +57,22 @@ class HeldOutlet:
             return False
         self._bytes += len(lines.data)
         self._count(lines.count)
-        self._keep(lines)
+        self._enqueue(lines)
         return True
 
     def finish(self) -> None:
-        self._keep(None)
+        self._enqueue(None)
 
-    def _keep(self, lines: EncodedLines | None) -> None:
+    def _enqueue(self, lines: EncodedLines | None) -> None:
         self._held.append(lines)
         if self._delay_s is not None:
             self._timers.append(self._clock.call_later(self._delay_s, self._release_first))
 
     def _release_first(self) -> None:
         self._timers.popleft()
-        self._hand_over()
+        self._deliver_next()
 
-    def _hand_over(self) -> None:
+    def _deliver_next(self) -> None:
         lines = self._held.popleft()
         if lines is None:
             self._outlet.finish()
@@ -86,9 +86,9 @@ class HeldOutlet:
         self._outlet.abort()
 
     def release(self) -> None:
-        """Passes on everything at once."""
+        """Flushes all delayed events."""
         while self._held:
-            self._hand_over()
+            self._deliver_next()
         self.drop()
 
     def drop(self) -> None:
@@ -103,31 +103,31 @@ class HeldOutlet:
 class WatchBody:
     """The BodyStream of a watch that faults can terminate or delay. Without a fault, events go directly to the client.
 
-    `forget` is called when the watch closes.
+    `on_close` is called when the watch closes.
     """
 
     def __init__(
-        self, request: Request, response: Response, stream: BodyStream, forget: Callable[[WatchBody], None]
+        self, request: Request, response: Response, stream: BodyStream, on_close: Callable[[WatchBody], None]
     ) -> None:
         self.request = request
         media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
         self._format = ResponseFormat(media=media)
         self._stream = stream
-        self._forget = forget
+        self._on_close = on_close
         self._outlet: Outlet | None = None
         self._hold: Callable[[Outlet], HeldOutlet] | None = None
         self._held: HeldOutlet | None = None
-        self._end: Callable[[Outlet], None] | None = None
+        self._terminate: Callable[[Outlet], None] | None = None
 
     def initial(self) -> AsyncIterator[EncodedLines]:
         return self._stream.initial()
 
     def attach(self, outlet: Outlet) -> None:
         self._outlet = outlet
-        if self._end is None:
+        if self._terminate is None:
             self._connect()
         else:
-            self._end(outlet)
+            self._terminate(outlet)
 
     def _connect(self) -> None:
         """Sends the events through a HeldOutlet, or directly to the client."""
@@ -138,7 +138,7 @@ class WatchBody:
     def hold(self, hold: Callable[[Outlet], HeldOutlet] | None) -> None:
         """Delays events from now on. `hold` builds the HeldOutlet; None means no delay. Held events are sent first."""
         self._hold = hold
-        if self._end is None:
+        if self._terminate is None:
             if self._held is not None:
                 self._held.release()
             self._connect()
@@ -148,23 +148,23 @@ class WatchBody:
         self._finish(lambda outlet: outlet.abort())
 
     def fail(self, error: StatusError) -> None:
-        """Ends the watch with an ERROR event."""
+        """Terminates the watch with an ERROR event."""
 
-        def end(outlet: Outlet) -> None:
+        def terminate(outlet: Outlet) -> None:
             outlet.deliver(EncodedLines(0, encode_error(error, self._format), 1))
             outlet.finish()
 
-        self._finish(end)
+        self._finish(terminate)
 
-    def _finish(self, end: Callable[[Outlet], None]) -> None:
-        """Ends the watch; if its initial events are being sent, after them."""
-        self._end = end
+    def _finish(self, terminate: Callable[[Outlet], None]) -> None:
+        """Terminates the watch, after any initial events that are being sent."""
+        self._terminate = terminate
         self.close()
         if self._outlet is not None:
-            end(self._outlet)
+            terminate(self._outlet)
 
     def close(self) -> None:
         self._stream.close()
         if self._held is not None:
             self._held.drop()
-        self._forget(self)
+        self._on_close(self)

@@ -44,10 +44,10 @@ class WatchFaults:
         self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is left
 
     def follow(self, request: Request, response: Response) -> Response:
-        """Returns the response to a watch in a form that faults can end or delay."""
+        """Wraps the response to a watch, so that faults can terminate or delay it."""
         if response.stream is None:
             return response
-        watch = WatchBody(request, response, response.stream, self._forget)
+        watch = WatchBody(request, response, response.stream, self._untrack)
         self._running[watch] = None
         self._hold(watch)
         for rule, oldest in self._expired.items():
@@ -59,11 +59,11 @@ class WatchFaults:
                 break
         return response._replace(stream=watch)
 
-    def _forget(self, watch: WatchBody) -> None:
+    def _untrack(self, watch: WatchBody) -> None:
         self._running.pop(watch, None)
 
-    def _rule(self, title: str, match: WatchMatch, forget: Callable[[FaultRule], object]) -> FaultRule:
-        return FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), forget)
+    def _rule(self, title: str, match: WatchMatch, on_end: Callable[[FaultRule], object]) -> FaultRule:
+        return FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), on_end)
 
     def clear(self) -> None:
         for rule in (*self._holding, *self._expired):
@@ -135,6 +135,6 @@ def _covers(rule: FaultRule, watch: WatchBody) -> bool:
 
 
 def _first_revision(request: Request) -> int:
-    """The revision after which the client asks for changes; 0 if it asks for the initial state first."""
-    text = request.query.get("resourceVersion", "")
-    return int(text) if text.isdecimal() and not request.query.get("sendInitialEvents") else 0
+    """Returns the revision after which the watch starts, or 0 if it requests the initial state first."""
+    resource_version = request.query.get("resourceVersion", "")
+    return int(resource_version) if resource_version.isdecimal() and not request.query.get("sendInitialEvents") else 0

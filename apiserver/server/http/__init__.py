@@ -21,8 +21,9 @@ sandbox                  sandboxes proxied responses, against XSS
 discovery                API discovery, OpenAPI, version and health endpoints
 metrics, request_counts  /metrics
 
-No module here knows a kind by name: the package `subresources` has the kind-specific handlers. Upstream:
-apiserver/pkg/endpoints.
+No module here is specific to a kind: the package `subresources` has those handlers.
+
+Upstream: apiserver/pkg/endpoints.
 """
 
 from typing import TYPE_CHECKING
@@ -58,7 +59,7 @@ from apiserver.server.http.responses import (
     text_response,
     warning_values,
 )
-from apiserver.server.http.sandbox import allow_page, key_of, opens_page, without_origin
+from apiserver.server.http.sandbox import cors_headers, is_navigation, key_of, without_origin
 from apiserver.server.http.timeouts import SWEEP_S, TimeLimit
 from apiserver.server.http.watch_events import encode_error
 from apiserver.server.http.watching import read_stream
@@ -67,5 +68,5 @@ from kvcluster.lazy import lazy_getattr
 if TYPE_CHECKING:
     from apiserver.server.http.connections import HttpServer
     from apiserver.server.http.reverse_proxy import ProxiedBody, forward
-else:  # these modules import aiohttp, which takes longer than everything else
+else:  # these modules import aiohttp, which is the slowest import
     __getattr__ = lazy_getattr(__name__)

@@ -36,17 +36,17 @@ NOT_FROM_PODS = (
 
 
 async def admit(request: Request, gate: AuthChain) -> None:
-    """Sets the user of a request. Raises Unauthorized, and Forbidden if the user may not do what the request asks for."""
+    """Authenticates and authorizes a request, and sets its user. Raises Unauthorized or Forbidden."""
     if not try_admit(request, gate):
         request.user = await gate.authenticator.authenticate(request.headers, request.certificate)
         _check_user(request, gate)
 
 
 def try_admit(request: Request, gate: AuthChain) -> bool:
-    """Like `admit`, but returns False if it has to wait until a token is verified."""
+    """Works like `admit`, but returns False if a token needs asynchronous verification."""
     request.gate = gate
     if request.user is ANONYMOUS_USER:  # a caller in the same process has set the user already
-        check_origin(request.headers, is_open=gate.is_open, may_be_confined=has_key(request.info))
+        check_origin(request.headers, is_open=gate.is_open, may_be_sandboxed=has_key(request.info))
         user = gate.authenticator.find_user(request.headers, request.certificate)
         if user is None:
             return False
@@ -56,7 +56,7 @@ def try_admit(request: Request, gate: AuthChain) -> bool:
 
 
 def _check_user(request: Request, gate: AuthChain) -> None:
-    """Impersonation and authorization."""
+    """Applies impersonation, and authorizes the request."""
     if request.is_from_pod and is_superuser(request.user) and request.user is not UNSECURED_USER:
         raise StatusError(403, "Forbidden", NOT_FROM_PODS)
     if "sec-websocket-protocol" in request.headers:
@@ -68,15 +68,15 @@ def _check_user(request: Request, gate: AuthChain) -> None:
 
 
 def authorize(request: Request, verb: str = "") -> None:
-    """Raises Forbidden if the user may not do what the request asks for. verb: checked instead of the request's own."""
+    """Raises Forbidden if the authorizer denies the request. `verb` overrides the request's own."""
     authorizer = request.gate.authorizer
-    question = authorization_request(request, verb)
-    if not authorizer.allows(question):
-        raise rejection(question, authorizer.decide(question).reason)
+    attributes = authorization_request(request, verb)
+    if not authorizer.allows(attributes):
+        raise rejection(attributes, authorizer.decide(attributes).reason)
 
 
 def authorization_request(request: Request, verb: str = "") -> AuthorizationRequest:
-    """The authorization attributes of a request. `verb` overrides the request's own."""
+    """Returns the authorization attributes of a request. `verb` overrides the request's own."""
     info = request.info
     verb = verb or info.verb
     if not info.version:
@@ -92,12 +92,15 @@ def authorization_request(request: Request, verb: str = "") -> AuthorizationRequ
 
 
 def selected(query: Mapping[str, str], field: str) -> str:
-    """The only value that the field selector allows for a field, or "". A list of one name is authorized as a request for it."""
-    text = query.get("fieldSelector", "")
-    if field not in text:
+    """Returns the only value that the field selector allows for a field, or "".
+
+    A list that selects one name is authorized as a request for that name.
+    """
+    selector = query.get("fieldSelector", "")
+    if field not in selector:
         return ""
     try:
-        return parse_field_selector(text).find_exact(field) or ""
+        return parse_field_selector(selector).find_exact(field) or ""
     except StatusError:
         return ""  # the handler rejects the selector
 
@@ -105,16 +108,15 @@ def selected(query: Mapping[str, str], field: str) -> str:
 # Origin checks --------------------------------------------------------------------------------------------------------
 
 MAX_HOST_CHARS = 300
-"""Longer than any hostname with a port. The rest of a longer Host header is ignored, because the results are cached."""
+"""A length above that of any hostname with a port. The Host header is truncated to it, because results are cached."""
 LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".svc", ".test", ".localdomain", ".lan")
 
 
-def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_confined: bool = False) -> None:
-    """Raises Forbidden for a cross-origin request, which would have the rights of the browser or of its `kubectl
-    proxy`.
+def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_sandboxed: bool = False) -> None:
+    """Raises Forbidden for a cross-origin request, which would have the permissions of the browser or its proxy.
 
     A page from a pod is sandboxed (sandbox.py), so its Origin is "null". For images, scripts and frames, browsers send
-    Sec-Fetch-Site instead of Origin. `may_be_confined` says that the request is for the pod that served the page.
+    Sec-Fetch-Site instead of Origin. `may_be_sandboxed` says that the request is for the pod that served the page.
 
     `is_open` says that the server needs no credentials. It then listens on a loopback address, which browsers on the
     same host can reach too. A page of another site is recognized by its Origin; a page whose domain resolves to this
@@ -122,7 +124,7 @@ def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_con
     by an IP address or a local name.
     """
     origin = headers.get("origin", "")
-    if not may_be_confined:
+    if not may_be_sandboxed:
         if origin == "null":
             raise _cross_origin_error("a page without an origin, such as one from a pod")
         if not origin and headers.get("sec-fetch-site") == "cross-site" and headers.get("sec-fetch-dest") != "document":
@@ -136,19 +138,19 @@ def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_con
         raise _cross_origin_error(f"a page at {host[:100]}")
 
 
-def _cross_origin_error(what: str) -> StatusError:
-    text = f"forbidden: this API server takes no requests from {what}: they would have the rights of its reader"
-    return StatusError(403, "Forbidden", text, {})
+def _cross_origin_error(source: str) -> StatusError:
+    message = f"forbidden: this API server rejects requests from {source}: they would have the permissions of the browser's user"
+    return StatusError(403, "Forbidden", message, {})
 
 
 def _is_local_origin(origin: str, host: str) -> bool:
-    """Whether an origin is the server's own, or that of another server on localhost, such as `kubectl proxy`."""
+    """Returns whether an origin is the server's own, or that of another server on localhost, such as `kubectl proxy`."""
     try:
-        parts = urlsplit(origin)
-        name = parts.hostname or ""
+        parsed = urlsplit(origin)
+        name = parsed.hostname or ""
     except ValueError:
         return False
-    if parts.netloc == host or name == "localhost" or name.endswith(".localhost"):
+    if parsed.netloc == host or name == "localhost" or name.endswith(".localhost"):
         return True
     try:
         return ipaddress.ip_address(name).is_loopback
@@ -158,7 +160,7 @@ def _is_local_origin(origin: str, host: str) -> bool:
 
 @lru_cache(maxsize=256)
 def _is_local(host: str) -> bool:
-    """Whether a Host header has an IP address, or a name that cannot be a public one."""
+    """Returns whether a Host header has an IP address, or a name that cannot be a public one."""
     name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
     name = name.strip("[]").rstrip(".").lower()
     if "." not in name and ":" not in name:

@@ -103,7 +103,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
 
 
 def _default_manager(request: Request) -> str:
-    """The default field manager: the client's User-Agent up to the first slash."""
+    """Returns the default field manager: the client's User-Agent up to the first slash."""
     product = request.headers.get("user-agent", "").partition("/")[0]
     if not product.isprintable():
         product = "".join(char for char in product if char.isprintable())
@@ -125,7 +125,7 @@ def patch_options(request: Request, patch: str) -> WriteParameters:
 
 
 def body_media(content_type: str, *, is_custom: bool = False) -> str:
-    """The format of a request body: JSON, YAML or PROTOBUF. Raises UnsupportedMediaType."""
+    """Returns the format of a request body: JSON, YAML or PROTOBUF. Raises UnsupportedMediaType."""
     media_type = content_type.partition(";")[0].strip().lower() if content_type else JSON
     accepted = MEDIA_TYPES[:2] if is_custom else MEDIA_TYPES
     if media_type not in accepted:
@@ -288,7 +288,7 @@ class Patch(NamedTuple):
     quoted: Any = None
 
     def rejection(self, error: StatusError, old: Object) -> StatusError:
-        """The error for a patch whose result is not valid; `error` was raised when the result was decoded."""
+        """Returns the error for a patch whose result is not valid; `error` was raised when the result was decoded."""
         if error.code != 400:
             return error
         detail = error.message.partition(" cannot be handled as a ")[2].partition(": ")[2] or error.message

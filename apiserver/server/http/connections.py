@@ -6,6 +6,8 @@ Timeouts are checked once a second for all connections: a request that takes too
 sends no request, or does not read its response, is closed. A watch is closed when WATCH_BUFFER_BYTES are buffered for
 its client. If more than MAX_UNREAD_BYTES are buffered for all clients together, the connections with the most are
 closed. When a client disconnects, its request is cancelled, but a write that has begun is completed (see pipeline.py).
+
+Upstream: Go's net/http server, as configured in apiserver/pkg/server/secure_serving.go.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from apiserver.server.http.responses import status_response
 from apiserver.server.http.timeouts import SWEEP_S
 
 MAX_LINE_BYTES = 256 * 1024
-"""Limit of the request line, and of each header: selectors and tokens may be long."""
+"""The size limit of the request line and of each header. Selectors and tokens may be long."""
 FIRST_REQUEST_S = 32.0
 IDLE_TIMEOUT_S = 90.0
 MAX_UNREAD_BYTES = 256 * 1024 * 1024
@@ -112,41 +114,39 @@ class HttpConnection(web.RequestHandler):
             return
         exchange = Exchange(self._shared, self, message, content)
         if exchange.try_respond():
-            self.end()
-            self._forget_request()
+            self.finish_exchange()
+            self._dequeue_request()
         else:
             self._waiter, self.exchange = None, exchange
             self._task = self._loop.create_task(self._serve(exchange, idle))
 
     async def _serve(self, exchange: Exchange, idle: asyncio.Future[None]) -> None:
-        """Serves the only request in the queue. `idle` wakes aiohttp's task, which serves the requests that arrive
-        meanwhile.
-        """
+        """Serves the only request in the queue. `idle` wakes aiohttp's task for requests that arrive meanwhile."""
         stays_open = False
         try:
             stays_open = await exchange.send(await exchange.get_response())
         except asyncio.CancelledError:  # the client disconnected
             return  # not re-raised: the task would retain the exception, and its traceback the response
         finally:
-            self.end()
+            self.finish_exchange()
             if not stays_open:
                 self.force_close()
         if idle.done():
             return  # the connection was closed
-        self._forget_request()
+        self._dequeue_request()
         self._waiter = idle
         if self._messages:
             idle.set_result(None)
 
-    def _forget_request(self) -> None:
+    def _dequeue_request(self) -> None:
         """Removes the completed request from the queue."""
         self._messages.popleft()
         parser = getattr(self, "_parser", None)
         if parser is not None:  # aiohttp 3.14 counts queued requests, to limit the queue's length
             parser.message_consumed()
 
-    def end(self) -> None:
-        """Begins to wait for the next request."""
+    def finish_exchange(self) -> None:
+        """Finishes the current exchange, and starts the idle timeout."""
         self.exchange = self._task = None
         self.expires_s = self._loop.time() + IDLE_TIMEOUT_S
 
@@ -171,8 +171,8 @@ class HttpConnection(web.RequestHandler):
             self._task.cancel()
 
 
-class _Sent(web.StreamResponse):
-    """Tells aiohttp that the response has already been sent. `keeps_connection` enables keep-alive."""
+class _SentResponse(web.StreamResponse):
+    """A placeholder for aiohttp, for a response that is already sent. `keeps_connection` enables keep-alive."""
 
     def __init__(self, *, keeps_connection: bool) -> None:
         super().__init__()
@@ -227,10 +227,10 @@ class HttpServer:
         unread = [(transport.get_write_buffer_size(), transport) for transport in transports]
         excess = sum(size for size, _ in unread) - MAX_UNREAD_BYTES
         while excess > 0:
-            most = max(unread, key=itemgetter(0))
-            unread.remove(most)
-            most[1].abort()
-            excess -= most[0]
+            largest = max(unread, key=itemgetter(0))
+            unread.remove(largest)
+            largest[1].abort()
+            excess -= largest[0]
 
     async def shutdown(self, grace_s: float) -> None:
         """Accepts no new requests, and gives those that are being served `grace_s` seconds to finish."""
@@ -262,6 +262,6 @@ class HttpServer:
             if response.tunnel is not None:
                 connection.expires_s = float("inf")
                 return await join(incoming, response.headers, *response.tunnel)
-            return _Sent(keeps_connection=await exchange.send(response))
+            return _SentResponse(keeps_connection=await exchange.send(response))
         finally:
-            connection.end()
+            connection.finish_exchange()

@@ -2,10 +2,12 @@
 
     watch of the storage version ──▶ lines ──▶ the webhook, once for all lines that have arrived ──▶ the client's format
 
-Each such watch has a task of its own, which waits for the webhook. If the webhook fails, the watch ends with an ERROR event.
+Each such watch has its own task, which waits for the webhook. If the webhook fails, the watch terminates with an ERROR event.
 
-Fields of the requested version can only be selected after the conversion. A watch that does so keeps the objects that its client
-knows, to tell when one enters or leaves the selection.
+Fields of the requested version can only be selected after the conversion. Such a watch tracks the objects that its client
+has received, to detect when one enters or leaves the selection.
+
+Upstream: apiextensions-apiserver/pkg/apiserver/conversion.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, parse_json
 from apiserver.server.http.media import JSON, OBJECT, ResponseFormat, watch_content_type
-from apiserver.server.http.query import SelectionPredicate, asked_revision, parse_bool
+from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
 from apiserver.server.http.responses import BodyStream, Outlet, Response
 from apiserver.server.http.watch_events import INITIAL_EVENTS_END, build_renderer, encode_bookmark, encode_error
 from apiserver.server.http.watching import open_watch, read_changes
@@ -36,9 +38,9 @@ async def open_converted_watch(
     query: Mapping[str, str],
     format: ResponseFormat,
 ) -> Response:
-    """Like `open_watch`, for a version that needs a conversion webhook."""
+    """Works like `open_watch`, for a version that needs a conversion webhook."""
     accepts, known = selection.accepts_view, []
-    revision = asked_revision(query)
+    revision = requested_revision(query)
     if accepts is not None and revision and not parse_bool(query, "sendInitialEvents"):
         request = PageRequest(revision, is_exact=True)
         found = await registry.list(
@@ -56,7 +58,7 @@ async def open_converted_watch(
 class _Translator:
     """Converts lines of a watch of the storage version into events for the client. Raises StatusError.
 
-    accepts: see SelectionPredicate.accepts_view. known: the selected objects that the client has, in the requested version.
+    `accepts` is `SelectionPredicate.accepts_view`. `known` has the client's selected objects, in the requested version.
     """
 
     def __init__(
@@ -74,7 +76,7 @@ class _Translator:
         self._render = build_renderer(resource, format, include, registry.clock)
         self._is_first = True
         self._accepts = accepts
-        self._known = {_place(stored.obj): stored for stored in known}
+        self._known = {_object_key(stored.obj): stored for stored in known}
 
     async def __call__(self, lines: bytes) -> bytes:
         events = [parse_json(line) for line in lines.splitlines()]
@@ -95,24 +97,24 @@ class _Translator:
             return encode_bookmark(self._resource, revision, self.format, ends_initial_events=ends_initial)
         view = next(views)
         if self._accepts is not None:
-            heard = self._select(type, view, self._accepts)
-            if heard is None:
+            selected = self._select(type, view, self._accepts)
+            if selected is None:
                 return b""
-            type, view = heard
+            type, view = selected
         is_first, self._is_first = self._is_first, False
         return self._render(type, view, is_first)
 
     def _select(self, type: str, view: Stored, accepts: Callable[[Stored], bool]) -> tuple[str, Stored] | None:
-        """The event for a client that gets only the objects that `accepts` selects; None if it gets nothing."""
-        place = _place(view.obj)
-        before = self._known.pop(place, None)
+        """Filters an event through the predicate `accepts`. Returns the event for the client, or None."""
+        key = _object_key(view.obj)
+        before = self._known.pop(key, None)
         if type != DELETED and accepts(view):
-            self._known[place] = view
+            self._known[key] = view
             return (ADDED if before is None else MODIFIED), view
         return None if before is None else (DELETED, view if type == DELETED else before.at(view.revision))
 
 
-def _place(obj: Object) -> tuple[str, str]:
+def _object_key(obj: Object) -> tuple[str, str]:
     return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
 
 
@@ -128,7 +130,7 @@ class ConvertedWatch:
         self._translate = translate
         self._outlet: Outlet | None = None
         self._task: asyncio.Task[None] | None = None
-        self._is_over = False
+        self._is_closed = False
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         try:
@@ -137,12 +139,12 @@ class ConvertedWatch:
                 if data:
                     yield EncodedLines(lines.revision, data, lines.count)
         except StatusError as error:
-            self._is_over = True
+            self._is_closed = True
             yield EncodedLines(0, encode_error(error, self._translate.format), 1)
 
     def attach(self, outlet: Outlet) -> None:
         self._outlet = outlet
-        if self._is_over:
+        if self._is_closed:
             outlet.finish()
         elif self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="converting watch")
@@ -166,8 +168,8 @@ class ConvertedWatch:
         self._outlet.finish()
 
     def close(self) -> None:
-        """Ends the watch at once. Idempotent."""
-        self._is_over = True
+        """Terminates the watch immediately. It is idempotent."""
+        self._is_closed = True
         self._source.close()
         if self._task is not None:
             self._task.cancel()

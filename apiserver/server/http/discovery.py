@@ -1,11 +1,11 @@
 """Non-resource endpoints: API discovery, OpenAPI, version, health checks, and service account issuer discovery.
 
-Each `find_…` returns None for a path that it does not have.
+Each `find_…` returns None for a path that it does not serve.
 
     /  /version  /healthz  /livez  /readyz
     /api  /apis                           and what is below them, down to a group version
     /openapi/v2  /openapi/v3
-    /.well-known/openid-configuration     the issuer of tokens, and where its keys are
+    /.well-known/openid-configuration     the issuer of tokens, and its JWKS URL
     /openid/v1/jwks                       the public keys
 
 Upstream: apiserver/pkg/endpoints/discovery and apiserver/pkg/server/healthz.
@@ -77,11 +77,11 @@ def find_root(request: Request, catalog: Catalog) -> Response | None:
     return json_response({"paths": sorted(paths)})
 
 
-def _cached(catalog: Catalog, key: str, media: str, make: Callable[[], Object | None]) -> tuple[bytes, str]:
-    """(body, ETag) of a document in a media type, which is built once for each catalog. An empty body: there is none."""
+def _cached(catalog: Catalog, key: str, media: str, build: Callable[[], Object | None]) -> tuple[bytes, str]:
+    """Returns the body and ETag of a document, cached per catalog. The body is empty if there is no document."""
     found = catalog.documents.get(f"{key} {media}")
     if found is None:
-        document = make()
+        document = build()
         if document is None:
             return b"", ""
         body = encode_as(media, document)
@@ -91,7 +91,7 @@ def _cached(catalog: Catalog, key: str, media: str, make: Callable[[], Object | 
 
 
 def _not_modified(request: Request, etag: str) -> Response | None:
-    """304 Not Modified, if the client has this document already."""
+    """Returns 304 Not Modified if the client's ETag matches, otherwise None."""
     if request.headers.get("if-none-match") != etag:
         return None
     return Response(304, {"ETag": etag, "Vary": "Accept"})
@@ -110,28 +110,28 @@ def find_document(request: Request, catalog: Catalog, address: str) -> Response 
     """Serves the API discovery documents. Raises NotAcceptable."""
     if request.method not in ("GET", "HEAD"):
         return None
-    parts = [part for part in request.path.split("/") if part]
-    if not parts or parts[0] not in ("api", "apis") or len(parts) > (2 if parts[0] == "api" else 3):
+    segments = [segment for segment in request.path.split("/") if segment]
+    if not segments or segments[0] not in ("api", "apis") or len(segments) > (2 if segments[0] == "api" else 3):
         return None
-    is_root = len(parts) == 1
+    is_root = len(segments) == 1
     format = negotiate(request.headers.get("accept", ""), (OBJECT, AGGREGATED) if is_root else (OBJECT,))
     if format.form == AGGREGATED:
-        return _aggregated(request, catalog, format, core=parts[0] == "api")
-    make: Callable[[], Object | None]
-    match parts:
+        return _aggregated(request, catalog, format, core=segments[0] == "api")
+    build: Callable[[], Object | None]
+    match segments:
         case ["api"]:
-            make = partial(api_versions, catalog, address)
+            build = partial(api_versions, catalog, address)
         case ["apis"]:
-            make = partial(api_group_list, catalog)
+            build = partial(api_group_list, catalog)
         case ["apis", group]:
-            make = partial(find_api_group, catalog, group)
+            build = partial(find_api_group, catalog, group)
         case ["api", version]:
-            make = partial(find_api_resource_list, catalog, "", version)
+            build = partial(find_api_resource_list, catalog, "", version)
         case ["apis", group, version]:
-            make = partial(find_api_resource_list, catalog, group, version)
+            build = partial(find_api_resource_list, catalog, group, version)
         case _:
             return None
-    body, _ = _cached(catalog, "/".join(parts), format.media, make)
+    body, _ = _cached(catalog, "/".join(segments), format.media, build)
     if not body:
         return None
     response = bytes_response(body, content_type=format.media)
@@ -144,10 +144,10 @@ def find_document(request: Request, catalog: Catalog, address: str) -> Response 
 
 
 def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[], float]) -> Response | None:
-    """/openapi/v2, and /openapi/v3 with a document for each group version. Raises NotAcceptable.
+    """Serves /openapi/v2, and /openapi/v3 with a document for each group version. Raises NotAcceptable.
 
-    The index of /openapi/v3 has URLs with the hash of their document: clients may keep such a response forever, and a URL with
-    an old hash redirects to the new one. Source of the rules: k8s.io/kube-openapi, packages handler and handler3.
+    The index of /openapi/v3 has URLs with the hash of their document: clients may cache such a response forever, and a URL with
+    an old hash redirects to the new one. The rules follow the packages handler and handler3 of kube-openapi.
     """
     path = request.path.rstrip("/")
     if path == "/openapi/v2":
@@ -194,20 +194,20 @@ def _openapi_v3(request: Request, document: OpenApiDocument, now_s: Callable[[],
     return _not_modified(request, etag) or Response(200, headers, body)
 
 
-def _encode_openapi(document: OpenApiDocument, make: Callable[[Object], bytes]) -> bytes:
+def _encode_openapi(document: OpenApiDocument, build: Callable[[Object], bytes]) -> bytes:
     if not document.protobuf:
-        document.protobuf.append(make(orjson.loads(document.body)))
+        document.protobuf.append(build(orjson.loads(document.body)))
     return document.protobuf[0]
 
 
 def _openapi_media(accept: str, protobuf: str) -> str:
-    """JSON, or the protobuf type. Raises NotAcceptable."""
+    """Negotiates JSON or the protobuf media type. Raises NotAcceptable."""
     for item in accept.split(",") if accept else ("*/*",):
         media = item.partition(";")[0].strip()
         if media in ("*/*", "application/*", JSON):
             return JSON
         if media in (protobuf, protobuf.replace("@", ".")):
-            return protobuf.replace("@", ".")  # Go's client asks for the other name, but cannot parse it in a response
+            return protobuf.replace("@", ".")  # Go's client requests the other name, but cannot parse it in a response
     raise not_acceptable(f"only the following media types are accepted: {JSON}, {protobuf}")
 
 
@@ -217,33 +217,33 @@ CHECKS = ("ping", "store")
 
 
 async def find_health(request: Request, is_store_up: Callable[[], Awaitable[bool]]) -> Response | None:
-    """All checks, or the one that the path names; ?verbose lists them."""
-    parts = [part for part in request.path.split("/") if part]
-    if not parts or parts[0] not in ("healthz", "livez", "readyz") or len(parts) > 2:
+    """Runs all health checks, or the one that the path names. `?verbose` lists them."""
+    segments = [segment for segment in request.path.split("/") if segment]
+    if not segments or segments[0] not in ("healthz", "livez", "readyz") or len(segments) > 2:
         return None
-    if len(parts) == 2 and parts[1] not in CHECKS:
+    if len(segments) == 2 and segments[1] not in CHECKS:
         return text_response("404 page not found\n", 404)
-    checks = CHECKS if len(parts) == 1 else (parts[1],)
+    checks = CHECKS if len(segments) == 1 else (segments[1],)
     excluded = request.query.get("exclude", "").split(",")
     has_failed = False
     lines = []
     for check in checks:
         if check in excluded:
             lines.append(f"[+]{check} excluded: ok")
-        elif check == "ping" or parts[0] == "livez" or await is_store_up():
+        elif check == "ping" or segments[0] == "livez" or await is_store_up():
             lines.append(f"[+]{check} ok")
         else:
             lines.append(f"[-]{check} failed: reason withheld")
             has_failed = True
     if has_failed:
-        return text_response("\n".join([*lines, f"{parts[0]} check failed\n"]), 500)
+        return text_response("\n".join([*lines, f"{segments[0]} check failed\n"]), 500)
     if "verbose" in request.query:
-        return text_response("\n".join([*lines, f"{parts[0]} check passed\n"]))
+        return text_response("\n".join([*lines, f"{segments[0]} check passed\n"]))
     return bytes_response(b"ok", content_type="text/plain; charset=utf-8")
 
 
 def find_openid_document(request: Request, accounts: ServiceAccountTokens, url: str) -> Response | None:
-    """The OIDC discovery document and the JWKS, with which relying parties verify service account tokens.
+    """Returns the OIDC discovery document and the JWKS, with which relying parties verify service account tokens.
 
     `url` is the server's own. The JWKS URL has the address that the client used, because pods and processes on the host
     reach the server by different addresses.

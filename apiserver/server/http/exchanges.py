@@ -1,11 +1,11 @@
 """An HTTP exchange: one request on a connection, and its response.
 
     headers ──▶ pipeline, which reads the body after authorization ──▶ a response, compressed if it is large
-                                                                  └──▶ a stream: initial pieces ──▶ live ──▶ end
+                                                                  └──▶ a stream: initial chunks ──▶ live ──▶ end
 
-A large response is written piece by piece: each when the client has read the one before, and others had their turn. A live watch
-is written straight to the transport, in chunks that all watchers of the same objects share; its request's task only waits for the
-end.
+A large response is written in chunks, with backpressure, and yields to other requests between them. A live watch is
+written straight to the transport, in chunks that all watchers of the same objects share. Its request's task only waits
+for the stream to close.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ from apiserver.server.storage import EncodedLines
 
 LINGER_S = 10.0
 LINGER_BYTES = 4 * 1024 * 1024
-"""How long, and how much of, a rejected body is still read and dropped."""
-PIECE_BYTES = 1024 * 1024
-"""A longer body is written in pieces of this size."""
+"""The time and size limits for draining a rejected body."""
+CHUNK_BYTES = 1024 * 1024
+"""The chunk size for writing a large body."""
 GZIP_BYTES = 128 * 1024
 THREAD_BYTES = 512 * 1024
-"""Larger bodies are compressed in a thread."""
+"""The body size from which compression runs in a thread."""
 MAX_AUDIT_ID = 64
 SERVER = "kvcluster"
 LAST_CHUNK = b"0\r\n\r\n"
@@ -46,7 +46,7 @@ _CONTROLS = re.compile(r"[\x00-\x1f\x7f]")
 
 
 def chunk(data: bytes) -> bytes:
-    """A chunk of the chunked transfer coding (RFC 9112 7.1)."""
+    """Frames data as a chunk of the chunked transfer coding (RFC 9112 7.1)."""
     return b"".join(_chunk(data))
 
 
@@ -57,7 +57,11 @@ def _chunk(data: bytes) -> tuple[bytes, bytes, bytes]:
 class Shared:
     """State shared by the exchanges of one server.
 
-    uploads: reads the bodies of requests. is_stopping: connections end after the next response. date: now, for headers.
+    Attributes:
+        pipeline: The request pipeline.
+        uploads: The reader of request bodies.
+        is_stopping: Whether connections close after the next response.
+        date: The current value of the Date header.
     """
 
     def __init__(self, pipeline: Pipeline) -> None:
@@ -68,15 +72,24 @@ class Shared:
         self._audit_prefix, self._audit_number = str(uuid4())[:24], 0
 
     def next_audit_id(self) -> str:
-        """A UUID of random bits, chosen once, and a counter: much faster than a new random UUID."""
+        """Returns a UUID made of a fixed random prefix and a counter, which is much faster than a random UUID."""
         self._audit_number += 1
         return f"{self._audit_prefix}{self._audit_number & 0xFFFFFFFFFFFF:012x}"
 
 
 class Exchange:
-    """A request that is being served: first `get_response`, then `send`. content: its body, which may not have arrived yet."""
+    """A request that is being served: call `get_response`, then `send`. Its body, `content`, may still be arriving."""
 
-    __slots__ = ("headers", "_shared", "_connection", "_message", "_content", "_limit", "_has_responded", "_is_long")
+    __slots__ = (
+        "headers",
+        "_shared",
+        "_connection",
+        "_message",
+        "_content",
+        "_limit",
+        "_has_responded",
+        "_is_long_running",
+    )
 
     def __init__(
         self, shared: Shared, connection: RequestConnection, message: RawRequestMessage, content: StreamReader
@@ -88,7 +101,7 @@ class Exchange:
         self._content = content
         self._limit: TimeLimit | None = None
         self._has_responded = False
-        self._is_long = False  # a watch, or another request that may take hours
+        self._is_long_running = False  # a watch, or another request that may take hours
 
     def expire(self) -> None:
         """Times out the request."""
@@ -100,9 +113,7 @@ class Exchange:
     # ---- the request ----
 
     def try_respond(self) -> bool:
-        """Serves a read of a cached object at once, without a task. If it returns False, call `get_response` and
-        `send`.
-        """
+        """Serves a read of a cached object without a task. If it returns False, call `get_response` and `send`."""
         message, transport = self._message, self._connection.transport
         if message.method != "GET" or "?" in message.path or message.should_close or self._shared.is_stopping:
             return False
@@ -111,11 +122,13 @@ class Exchange:
         response = self._shared.pipeline.find(self._read(read_url(message.path)), GZIP_BYTES)
         if response is None:
             return False
-        transport.write(self._head(response, f"Content-Length: {len(response.body)}\r\n", keeps=True) + response.body)
+        transport.write(
+            self._head(response, f"Content-Length: {len(response.body)}\r\n", keep_alive=True) + response.body
+        )
         return True
 
     async def get_response(self) -> Response:
-        """The server's response; status 504 if it takes too long."""
+        """Returns the server's response; status 504 if it takes too long."""
         try:
             url = read_url(self._message.path)
             self._limit = limit = TimeLimit(request_timeout_s(url.query))
@@ -131,8 +144,8 @@ class Exchange:
                     response = await _compress(response)
                 return response
         except TimeoutError:
-            text = "Timeout: request did not complete within requested timeout - context deadline exceeded"
-            return status_response(timeout(text))
+            message = "Timeout: request did not complete within requested timeout - context deadline exceeded"
+            return status_response(timeout(message))
 
     def _read(self, url: ParsedUrl) -> Request:
         connection = self._connection
@@ -152,7 +165,7 @@ class Exchange:
             url=message.path,
         )
         request.is_from_pod = connection.is_from_pod
-        self._is_long = request.info.is_long_running
+        self._is_long_running = request.info.is_long_running
         if self._shared.pipeline.auditor is not None:
             request.address = connection.address
         return request
@@ -160,48 +173,50 @@ class Exchange:
     # ---- the response ----
 
     async def send(self, response: Response) -> bool:
-        """Returns whether the connection can be used for another request."""
+        """Sends the response. Returns whether the connection can be reused."""
         self._has_responded = True
         is_head = self._message.method == "HEAD"
-        keeps = not self._message.should_close and not self._shared.is_stopping and response.status != 413
+        keep_alive = not self._message.should_close and not self._shared.is_stopping and response.status != 413
         try:
             if response.stream is not None:
                 if not is_head:
-                    return await self._send_stream(response, response.stream, keeps=keeps)
+                    return await self._send_stream(response, response.stream, keep_alive=keep_alive)
                 response.stream.close()
             size = len(response.body) + len(response.rest)
             has_length = size or not (is_head or response.status in (204, 304))
-            head = self._head(response, f"Content-Length: {size}\r\n" if has_length else "", keeps=keeps)
+            head = self._head(response, f"Content-Length: {size}\r\n" if has_length else "", keep_alive=keep_alive)
             if is_head:
                 await self._write(head)
-            elif response.rest or size <= PIECE_BYTES:
+            elif response.rest or size <= CHUNK_BYTES:
                 await self._write(head + response.body, response.rest)
             else:
                 await self._write(head)
-                for begin in range(0, size, PIECE_BYTES):
-                    await self._write(memoryview(response.body)[begin : begin + PIECE_BYTES])
+                for offset in range(0, size, CHUNK_BYTES):
+                    await self._write(memoryview(response.body)[offset : offset + CHUNK_BYTES])
                     await asyncio.sleep(0)
-            return (self._content.is_eof() or await self._drop_body()) and keeps
+            return (self._content.is_eof() or await self._drain_body()) and keep_alive
         except OSError:
             return False  # the client disconnected
 
-    def _head(self, response: Response, framing: str, *, keeps: bool) -> bytes:
-        """The status line and the headers. framing: the header that says how long the body is."""
+    def _head(self, response: Response, framing: str, *, keep_alive: bool) -> bytes:
+        """Encodes the status line and the headers. `framing` is the Content-Length or Transfer-Encoding line."""
         headers, shared = response.headers, self._shared
         if "Content-Type" not in headers and (response.body or response.stream is not None):
             headers["Content-Type"] = "application/octet-stream"
         audit_id = headers.get("Audit-Id") if shared.pipeline.auditor is not None else None
         if not audit_id:
-            asked = self.headers.values.get("audit-id", "")
-            audit_id = _clean(asked) if 0 < len(asked) <= MAX_AUDIT_ID else shared.next_audit_id()
+            client_id = self.headers.values.get("audit-id", "")
+            audit_id = _sanitize(client_id) if 0 < len(client_id) <= MAX_AUDIT_ID else shared.next_audit_id()
         is_forwarded = isinstance(headers, CIMultiDict)
-        usual = _usual_lines(self._message.version, response.status, tuple(headers.items()), is_forwarded, keeps)
+        common = _common_headers(
+            self._message.version, response.status, tuple(headers.items()), is_forwarded, keep_alive
+        )
         own = f"Audit-Id: {audit_id}\r\n"
         if "Date" not in headers:
             own += f"Date: {shared.date}\r\n"
         for value in warning_values(response.warnings) if response.warnings else ():
-            own += f"Warning: {_clean(value)}\r\n"
-        return f"{usual}{own}{framing}\r\n".encode()
+            own += f"Warning: {_sanitize(value)}\r\n"
+        return f"{common}{own}{framing}\r\n".encode()
 
     async def _write(self, *data: bytes | memoryview) -> None:
         """Writes without a copy, and waits until the client has read most of it. Raises ConnectionResetError."""
@@ -213,29 +228,31 @@ class Exchange:
                 transport.write(each)
         await self._connection.drain()
 
-    async def _drop_body(self) -> bool:
+    async def _drain_body(self) -> bool:
         """Drains more of a rejected body. Returns whether that was the whole body.
 
         A client that is still sending when its connection is closed may not see the response.
         """
-        left = LINGER_BYTES
+        remaining = LINGER_BYTES
         try:
             async with asyncio.timeout(LINGER_S):
-                while left > 0 and not self._content.at_eof():
-                    left -= len(await self._content.readany())
+                while remaining > 0 and not self._content.at_eof():
+                    remaining -= len(await self._content.readany())
         except (TimeoutError, web.RequestPayloadError):
             pass
         return self._content.is_eof()
 
-    async def _send_stream(self, response: Response, stream: BodyStream, *, keeps: bool) -> bool:
+    async def _send_stream(self, response: Response, stream: BodyStream, *, keep_alive: bool) -> bool:
         is_chunked = self._message.version >= (1, 1)
-        keeps = keeps and is_chunked  # otherwise only the end of the connection shows the end of the body
+        keep_alive = keep_alive and is_chunked  # otherwise only closing the connection delimits the body
         connection, loop = self._connection, asyncio.get_running_loop()
         try:
-            await self._write(self._head(response, "Transfer-Encoding: chunked\r\n" if is_chunked else "", keeps=keeps))
+            await self._write(
+                self._head(response, "Transfer-Encoding: chunked\r\n" if is_chunked else "", keep_alive=keep_alive)
+            )
             async for lines in stream.initial():
-                if self._is_long:
-                    connection.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this piece
+                if self._is_long_running:
+                    connection.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this chunk
                 if lines.data:
                     await self._write(*(_chunk(lines.data) if is_chunked else (lines.data,)))
                     await asyncio.sleep(0)
@@ -244,10 +261,10 @@ class Exchange:
                 connection.expires_s = float("inf")
                 live = _LiveWatch(transport, is_chunked)
                 stream.attach(live)
-                await live.ended.wait()
+                await live.closed.wait()
             if is_chunked:
                 await self._write(LAST_CHUNK)
-            return keeps and self._content.is_eof()
+            return keep_alive and self._content.is_eof()
         finally:
             stream.close()
 
@@ -255,10 +272,10 @@ class Exchange:
 class _LiveWatch:
     """The Outlet of a live stream: writes to the transport directly."""
 
-    __slots__ = ("ended", "_transport", "_is_chunked")
+    __slots__ = ("closed", "_transport", "_is_chunked")
 
     def __init__(self, transport: asyncio.Transport, is_chunked: bool) -> None:
-        self.ended = asyncio.Event()
+        self.closed = asyncio.Event()
         self._transport = transport
         self._is_chunked = is_chunked
 
@@ -270,7 +287,7 @@ class _LiveWatch:
         return True
 
     def finish(self) -> None:
-        self.ended.set()
+        self.closed.set()
 
     def abort(self) -> None:
         self._transport.abort()
@@ -278,22 +295,22 @@ class _LiveWatch:
 
 
 @lru_cache(maxsize=64)
-def _usual_lines(
-    version: tuple[int, int], status: int, headers: tuple[tuple[str, str], ...], is_forwarded: bool, keeps: bool
+def _common_headers(
+    version: tuple[int, int], status: int, headers: tuple[tuple[str, str], ...], is_forwarded: bool, keep_alive: bool
 ) -> str:
-    """The lines of a response's head that are the same in many responses. is_forwarded: from another server."""
+    """Formats the header lines that many responses share. `is_forwarded` is true for a proxied response."""
     lines = [f"HTTP/{version[0]}.{version[1]} {status} {_REASONS.get(status, '')}", f"Server: {SERVER}"]
     if not is_forwarded and "Cache-Control" not in dict(headers):
         lines.append("Cache-Control: no-cache, private")
-    if not keeps:
+    if not keep_alive:
         lines.append("Connection: close")
     elif version < (1, 1):
         lines.append("Connection: keep-alive")
     lines += [f"{name}: {value}" for name, value in headers if name.lower() not in ("audit-id", "server")]
-    return "".join(f"{_clean(line)}\r\n" for line in lines)
+    return "".join(f"{_sanitize(line)}\r\n" for line in lines)
 
 
-def _clean(value: str) -> str:
+def _sanitize(value: str) -> str:
     """Replaces control characters: headers contain names and paths that clients chose."""
     if value.isascii() and value.isprintable():
         return value

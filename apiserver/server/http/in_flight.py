@@ -4,7 +4,7 @@
     writes    --max-mutating-requests-inflight    everything else
 
 Watches, logs, exec sessions and proxied requests are not counted, because they may take hours. The server's own clients are
-always served, and so are administrators, except on a server without access control, where everybody is one.
+always served, and so are administrators, except on a server without access control, where every client is one.
 
 When these seats are taken, the requests that keep a cluster alive get reserved ones, in four priority levels:
 
@@ -16,7 +16,7 @@ When these seats are taken, the requests that keep a cluster alive get reserved 
 A level cannot take the seats of another one, and a flow, which is one client, gets only a fraction of its level. Clients are
 identified by their credentials. Only a server without authentication has to trust the User-Agent header.
 
-Source: kube-apiserver's max-in-flight filter, and the suggested FlowSchemas of API Priority and Fairness. Nothing is queued here.
+The levels follow the suggested FlowSchemas of API Priority and Fairness. Nothing is queued here.
 
 Upstream: apiserver/pkg/server/filters/maxinflight.go.
 """
@@ -38,7 +38,7 @@ READING_METHODS = ("GET", "HEAD")
 LEVEL_SEATS = 200
 """Reserved seats of each priority level. Requests beyond them get status 429."""
 FLOW_SEATS = 25
-"""How many seats of a level one flow may take. Its further requests get status 429."""
+"""The number of seats of a level that one flow may take. Its further requests get status 429."""
 
 _SYSTEM_AGENTS = ("kubelet", "kube-scheduler", "kube-controller-manager")
 _SYSTEM_USERS = ("system:kube-scheduler", "system:kube-controller-manager")
@@ -55,15 +55,15 @@ class Flow(NamedTuple):
 
 
 Seat = str | Flow
-"""What a request occupies: READING, WRITING, a reserved seat of a flow, or "" for nothing."""
+"""The seat that a request occupies: READING, WRITING, a reserved seat of a flow, or "" for none."""
 
 
 class InFlight:
     """The seats of one server.
 
     Attributes:
-        now: Requests being served, by kind, without those in reserved seats.
-        dropped: Requests that were rejected, by kind.
+        now: Requests being served, by READING or WRITING, without those in reserved seats.
+        dropped: Requests that were rejected, by READING or WRITING.
     """
 
     def __init__(
@@ -95,7 +95,7 @@ class InFlight:
         self._by_level[flow.level] += 1
         return flow
 
-    def has_place(self, kind: str) -> bool:
+    def has_capacity(self, kind: str) -> bool:
         return self.now[kind] < self.limits[kind]
 
     def leave(self, seat: Seat) -> None:
@@ -113,7 +113,7 @@ def _is_exempt(request: Request) -> bool:
 
 
 def _find_flow(request: Request) -> Flow | None:
-    """Returns None for a request that gets no reserved seat."""
+    """Classifies a request into a flow. Returns None if it is not entitled to a reserved seat."""
     info = request.info
     client, is_system = _identify(request)
     if info.group == "coordination.k8s.io" and info.verb in _LEASE_VERBS:

@@ -19,23 +19,23 @@ from apiserver.objects.meta import offload
 from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
 
 LONG_BYTES = 1024 * 1024
-"""Longer lists are sent in chunks. The length is that of the stored objects."""
+"""The size of the stored objects above which a list is sent in chunks."""
 
 Encode = Callable[[Sequence[Stored]], Awaitable[bytes]]
 
 
 class Encoding(NamedTuple):
-    """How a list is written: head, the objects with a separator between them, tail.
+    """The encoding of a list: a head, the objects with separators between them, and a tail.
 
-    encode: encodes some objects, with separators. part_bytes: the stored size of objects that can be encoded without delaying
-    others.
+    `encode` encodes a batch of objects, with separators. `chunk_bytes` is the stored size of a batch that can be
+    encoded without delaying other requests.
     """
 
     head: bytes
     encode: Encode
     separator: bytes
     tail: bytes
-    part_bytes: int
+    chunk_bytes: int
 
 
 class _Outlet(Protocol):
@@ -62,16 +62,16 @@ class LongList:
         items = self._items
         shared = self._shared
         yield encoding.head
-        begin = 0
-        while begin < len(items):
-            found = None if shared is None else shared.find((self._key, begin))
+        start = 0
+        while start < len(items):
+            found = None if shared is None else shared.find((self._key, start))
             if found is None:
-                end = end_of_chunk(items, begin, encoding.part_bytes)
-                chunk = await encoding.encode(items[begin:end])
-                found = (encoding.separator + chunk if begin else chunk), end
+                end = end_of_chunk(items, start, encoding.chunk_bytes)
+                chunk = await encoding.encode(items[start:end])
+                found = (encoding.separator + chunk if start else chunk), end
                 if shared is not None:
-                    shared.keep((self._key, begin), *found)
-            chunk, begin = found
+                    shared.keep((self._key, start), *found)
+            chunk, start = found
             yield chunk
         yield encoding.tail
 

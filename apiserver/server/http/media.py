@@ -2,7 +2,7 @@
 
 Built-in kinds are served and accepted as JSON, YAML and protobuf. Custom resources have no protobuf, except for their metadata.
 Tables are JSON or YAML. As in kube-apiserver, an Accept header is rejected with one of two messages: one for media types that
-are all unknown, and one for media types that cannot have the form that was asked for.
+are all unknown, and one for media types that cannot have the requested form.
 
 Upstream: apiserver/pkg/endpoints/handlers/negotiation.
 """
@@ -29,7 +29,12 @@ MAX_ACCEPT_CHARS = 4096
 
 
 class ResponseFormat(NamedTuple):
-    """The format of a response. form: OBJECT, TABLE, PARTIAL, PARTIAL_LIST or AGGREGATED. media: JSON, YAML or PROTOBUF."""
+    """The format of a response.
+
+    Attributes:
+        form: OBJECT, TABLE, PARTIAL, PARTIAL_LIST or AGGREGATED.
+        media: JSON, YAML or PROTOBUF.
+    """
 
     form: str = OBJECT
     media: str = JSON
@@ -42,8 +47,8 @@ class _Clause(NamedTuple):
 
 
 def _parse(item: str) -> _Clause:
-    media_type, *parameters = [part.strip() for part in item.split(";")]
-    pairs = dict(part.split("=", 1) for part in parameters if "=" in part)
+    media_type, *parameters = [parameter.strip() for parameter in item.split(";")]
+    pairs = dict(parameter.split("=", 1) for parameter in parameters if "=" in parameter)
     named = {name.strip().lower(): value.strip().strip('"') for name, value in pairs.items()}
     try:
         quality = float(named.pop("q", "1"))
@@ -53,7 +58,7 @@ def _parse(item: str) -> _Clause:
 
 
 def _clauses(accept: str) -> list[_Clause]:
-    """The media types of an Accept header, best first: by q, then exact ones before `application/*` before `*/*`."""
+    """Returns the media types of an Accept header, best first: by q, then exact ones before `application/*` before `*/*`."""
     clauses = [_parse(item) for item in accept[:MAX_ACCEPT_CHARS].split(",")]
     return sorted(clauses, key=lambda clause: (-clause.quality, clause.media_type.count("*")))
 
@@ -68,14 +73,14 @@ def negotiate(
     clauses = _clauses(accept)
     for clause in clauses:
         for media in _matching(clause.media_type):
-            if _can_be(media, clause.parameters, forms, is_custom=is_custom, is_watch=is_watch):
+            if _supports(media, clause.parameters, forms, is_custom=is_custom, is_watch=is_watch):
                 return ResponseFormat(clause.parameters.get("as", OBJECT), media)
     is_known = any(clause.media_type == "*/*" or clause.media_type in MEDIA_TYPES for clause in clauses)
     has_streams = TABLE in forms and PARTIAL_LIST in forms  # lists have them, single objects do not
     if not is_known and not is_custom:
         listed = ", ".join((*MEDIA_TYPES, *STREAM_TYPES) if has_streams else MEDIA_TYPES)
-        text = f"406: Not Acceptable\n\nAvailable representations: {listed}"
-        raise StatusError(406, "NotAcceptable", text, {})
+        message = f"406: Not Acceptable\n\nAvailable representations: {listed}"
+        raise StatusError(406, "NotAcceptable", message, {})
     accepted: tuple[str, ...] = STREAM_TYPES if is_watch else MEDIA_TYPES
     if is_custom:
         accepted = tuple(media for media in accepted if not media.startswith(PROTOBUF))
@@ -88,27 +93,29 @@ def _matching(media_type: str) -> tuple[str, ...]:
     return MEDIA_TYPES if media_type in ("*/*", "application/*") else ()
 
 
-def _can_be(media: str, parameters: dict[str, str], forms: tuple[str, ...], *, is_custom: bool, is_watch: bool) -> bool:
+def _supports(
+    media: str, parameters: dict[str, str], forms: tuple[str, ...], *, is_custom: bool, is_watch: bool
+) -> bool:
     form, version = parameters.get("as", OBJECT), parameters.get("v", "")
     if form not in forms or (form and version not in (("v2",) if form == AGGREGATED else ("v1", "v1beta1"))):
         return False
     if parameters.get("stream", "watch" if is_watch else "") not in ("", "watch"):
         return False
     if is_watch and media == YAML:
-        return False  # YAML does not show where an event ends
+        return False  # YAML does not delimit events
     if media == PROTOBUF:
         return form != TABLE and not (is_custom and form == OBJECT)
     return True
 
 
 def watch_content_type(format: ResponseFormat) -> str:
-    """A watch in JSON has the same Content-Type as an object; protobuf has one of its own."""
+    """Returns the Content-Type of a watch: that of an object for JSON, and a stream type for protobuf."""
     return STREAM_TYPES[1] if format.media == PROTOBUF else format.media
 
 
-def accepts_gzip(text: str) -> bool:
-    """Whether an Accept-Encoding header allows gzip."""
-    for item in text.split(","):
+def accepts_gzip(header: str) -> bool:
+    """Returns whether an Accept-Encoding header allows gzip."""
+    for item in header.split(","):
         coding, _, parameter = item.partition(";")
         if coding.strip().lower() == "gzip":
             return parameter.replace(" ", "").lower() not in ("q=0", "q=0.0", "q=0.00", "q=0.000")

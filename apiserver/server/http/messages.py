@@ -2,9 +2,11 @@
 
     watch in JSON        text: an event in each message
     watch in protobuf    bytes: an event in each message, without its length
-    log                  bytes as they come, after an empty message; in the subprotocol base64.binary.k8s.io, text in base64
+    log                  bytes as they arrive, after an empty message; in the subprotocol base64.binary.k8s.io, text in base64
 
-What the client sends is ignored. Source: Kubernetes apiserver, endpoints/handlers/watch.go and util/httpstream/wsstream.
+Messages from the client are ignored.
+
+Upstream: apiserver/pkg/endpoints/handlers/watch.go and apimachinery/pkg/util/httpstream/wsstream.
 """
 
 from __future__ import annotations
@@ -22,30 +24,31 @@ from apiserver.server.storage import EncodedLines
 
 LOG_TYPE = "text/plain"
 LOG_PROTOCOLS = ("", "binary.k8s.io", "base64.binary.k8s.io")
-PIECE_BYTES = 32 * 1024
+CHUNK_BYTES = 32 * 1024
 
 
 async def send_messages(incoming: web.BaseRequest, response: Response, offered: str) -> web.StreamResponse:
-    """Returns when the response is over, or the client has disconnected. offered: the client's subprotocols, separated by commas.
+    """Sends a response over a WebSocket, until it is complete or the client disconnects.
 
-    Raises Forbidden if a log cannot be sent in any of them. Other clients get the first one, whatever it is.
+    `offered` has the client's subprotocols, separated by commas. Raises Forbidden if a log cannot be sent in any of
+    them. For other responses, the first one is accepted.
     """
     is_log = response.headers["Content-Type"] == LOG_TYPE
     names = [name.strip() for name in offered.split(",")]
     protocol = next((name for name in names if not is_log or name in LOG_PROTOCOLS), None)
     try:
         if protocol is None:
-            text = f"the server does not speak the requested protocols: {offered}"
-            raise StatusError(403, "Forbidden", text, {})
+            message = f"the server does not support the requested protocols: {offered}"
+            raise StatusError(403, "Forbidden", message, {})
         socket = await upgrade_to_socket(incoming, protocol)
         messages = _Messages(socket, response.headers["Content-Type"], is_base64=protocol == LOG_PROTOCOLS[-1])
-        ends = asyncio.ensure_future(messages.send(response)), asyncio.ensure_future(_ignore_messages(socket))
+        tasks = asyncio.ensure_future(messages.send(response)), asyncio.ensure_future(_ignore_messages(socket))
         try:
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for task in ends:
+            for task in tasks:
                 task.cancel()
-            results = await asyncio.gather(*ends, return_exceptions=True)
+            results = await asyncio.gather(*tasks, return_exceptions=True)
         for error in results:
             if isinstance(error, Exception) and not isinstance(error, ConnectionError):
                 raise error
@@ -62,14 +65,14 @@ async def _ignore_messages(socket: WebSocket) -> None:
 
 
 class _Messages:
-    """Cuts the body of a response into messages. It is the Outlet of a live stream."""
+    """Splits the body of a response into messages. It is the Outlet of a live stream."""
 
     def __init__(self, socket: WebSocket, content_type: str, *, is_base64: bool) -> None:
         self._socket = socket
         self._type = content_type
         self._is_base64 = is_base64
         self._is_text = is_base64 or content_type == "application/json"
-        self._ended = asyncio.Event()
+        self._closed = asyncio.Event()
 
     async def send(self, response: Response) -> None:
         if self._type == LOG_TYPE:
@@ -79,7 +82,7 @@ class _Messages:
             async for lines in response.stream.initial():
                 await self._write(lines.data)
             response.stream.attach(self)
-            await self._ended.wait()
+            await self._closed.wait()
 
     async def _write(self, data: bytes) -> None:
         for message in self._split(data):
@@ -87,9 +90,9 @@ class _Messages:
 
     def _split(self, data: bytes) -> Iterator[bytes]:
         if self._type == LOG_TYPE:
-            for start in range(0, len(data), PIECE_BYTES):
-                piece = data[start : start + PIECE_BYTES]
-                yield base64.b64encode(piece) if self._is_base64 else piece
+            for start in range(0, len(data), CHUNK_BYTES):
+                chunk = data[start : start + CHUNK_BYTES]
+                yield base64.b64encode(chunk) if self._is_base64 else chunk
         elif self._is_text:
             yield from data.splitlines(keepends=True)
         else:
@@ -107,8 +110,8 @@ class _Messages:
         return True
 
     def finish(self) -> None:
-        self._ended.set()
+        self._closed.set()
 
     def abort(self) -> None:
         self._socket.abort()
-        self._ended.set()
+        self._closed.set()

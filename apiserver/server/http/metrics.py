@@ -19,7 +19,7 @@ from apiserver.server.http.request_counts import BUCKETS_S, RequestCounts
 from apiserver.server.registry import Registry
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-_WHAT = ("verb", "group", "version", "resource", "subresource", "scope")
+_REQUEST_LABELS = ("verb", "group", "version", "resource", "subresource", "scope")
 
 
 class ServerCollector(Collector):
@@ -31,7 +31,7 @@ class ServerCollector(Collector):
         self._registry = registry
 
     def collect(self) -> Iterable[Metric]:
-        yield from self._of_requests()
+        yield from self._request_metrics()
         now = GaugeMetricFamily(
             "apiserver_current_inflight_requests", "Requests being served, by kind.", labels=("request_kind",)
         )
@@ -45,12 +45,12 @@ class ServerCollector(Collector):
             dropped.add_metric((kind,), self._in_flight.dropped[kind])
         yield now
         yield dropped
-        yield from self._of_caches()
+        yield from self._cache_metrics()
 
-    def _of_requests(self) -> Iterator[Metric]:
+    def _request_metrics(self) -> Iterator[Metric]:
         totals = CounterMetricFamily(
             "apiserver_request", "Counter of apiserver requests broken out for each verb, resource and HTTP code.",
-            labels=(*_WHAT, "dry_run", "component", "code"),
+            labels=(*_REQUEST_LABELS, "dry_run", "component", "code"),
         )  # fmt: skip
         for key, series in self._requests.series.items():
             for code, count in series.codes.items():
@@ -58,19 +58,19 @@ class ServerCollector(Collector):
         yield totals
         durations = HistogramMetricFamily(
             "apiserver_request_duration_seconds", "Response latency distribution in seconds for each verb and resource.",
-            labels=(*_WHAT, "dry_run", "component"),
+            labels=(*_REQUEST_LABELS, "dry_run", "component"),
         )  # fmt: skip
         for key, series in self._requests.series.items():
             buckets, total = series.durations, 0.0
             rows = []
-            for bound, inside in zip((*map(str, BUCKETS_S), "+Inf"), buckets, strict=False):
-                total += inside
+            for bound, bucket_count in zip((*map(str, BUCKETS_S), "+Inf"), buckets, strict=False):
+                total += bucket_count
                 rows.append((bound, total))
             if total:  # watches have none
                 durations.add_metric((*key, "", "apiserver"), rows, buckets[-1])
         yield durations
 
-    def _of_caches(self) -> Iterator[Metric]:
+    def _cache_metrics(self) -> Iterator[Metric]:
         labels = ("group", "version", "resource")
         objects = GaugeMetricFamily("apiserver_storage_objects", "Stored objects, by kind.", labels=("resource",))
         by_group = GaugeMetricFamily("apiserver_resource_objects", "Stored objects.", labels=("group", "resource"))
@@ -82,17 +82,17 @@ class ServerCollector(Collector):
         for resource, cache in self._registry.caches():
             objects.add_metric((resource.full_name,), len(cache))
             by_group.add_metric((resource.group, resource.plural), len(cache))
-            where = (resource.group, resource.version, resource.plural)
+            label_values = (resource.group, resource.version, resource.plural)
             count = cache.watches.count()
             if count:
-                watches.add_metric(("WATCH", *where, "", "cluster", "apiserver"), count)
+                watches.add_metric(("WATCH", *label_values, "", "cluster", "apiserver"), count)
             if cache.events_sent:
-                events.add_metric(where, cache.events_sent)
+                events.add_metric(label_values, cache.events_sent)
         yield from (objects, by_group, watches, events)
 
 
 def render_metrics(requests: RequestCounts, in_flight: InFlight, registry: Registry) -> bytes:
-    """The metrics of one server, and those of the process (CPU, memory, files)."""
+    """Returns the metrics of one server, and those of the process (CPU, memory, files)."""
     own = CollectorRegistry()
     own.register(ServerCollector(requests, in_flight, registry))
     own.register(PROCESS_COLLECTOR)

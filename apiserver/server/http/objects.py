@@ -1,6 +1,6 @@
 """REST handlers for stored objects: get, list, watch, create, update, patch and delete, for every resource.
 
-A handler takes the target of the request and returns the response. Subresources that are a part of the object, such as status,
+A handler takes the target of the request and returns the response. Subresources that are fields of the object, such as status,
 have the same handlers.
 
 Upstream: apiserver/pkg/endpoints/handlers.
@@ -27,12 +27,12 @@ from apiserver.server.http.bodies import (
 from apiserver.server.http.converted_watch import open_converted_watch
 from apiserver.server.http.media import YAML
 from apiserver.server.http.query import (
-    asked_revision,
     check_list_options,
     parse_bool,
     parse_number,
     parse_page_request,
     parse_selection,
+    requested_revision,
 )
 from apiserver.server.http.requests import Request, RequestTarget
 from apiserver.server.http.responses import LIST_FORMS, READ_FORMS, Responder, Response
@@ -43,8 +43,8 @@ from apiserver.server.registry import (
     Write,
     apply_object,
     check_names,
+    clear_revision,
     delete_warnings,
-    forget_revision,
     parse_delete_options,
 )
 
@@ -58,7 +58,7 @@ CUSTOM_PATCHES = ["application/json-patch+json", "application/merge-patch+json",
 
 
 def find_object(registry: Registry, request: Request, target: RequestTarget) -> Response | None:
-    """Like `get` for a request without parameters. None: `get` has to wait."""
+    """Serves a GET without parameters from the watch cache. Returns None if the asynchronous `get` is needed."""
     responder = Responder(registry, request, target.resource, READ_FORMS)
     stored = registry.find_newest(target.resource, target.namespace, target.name)
     return None if stored is None or responder.format.media == YAML else responder.object(stored)
@@ -66,7 +66,7 @@ def find_object(registry: Registry, request: Request, target: RequestTarget) -> 
 
 async def get(registry: Registry, request: Request, target: RequestTarget) -> Response:
     responder = Responder(registry, request, target.resource, READ_FORMS)
-    revision = asked_revision(request.query) if request.query.get("resourceVersion") else None
+    revision = requested_revision(request.query) if request.query.get("resourceVersion") else None
     stored = await registry.get(target.resource, target.namespace, target.name, revision)
     if responder.format.media == YAML:
         return await offload(responder.weigh((stored,)), responder.object, stored)
@@ -119,9 +119,9 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
 
     def change(old: Object) -> Object:
         # The registry changes the result, but not what it shares with `old`, and may retry.
-        made: Object = {name: value if value is old.get(name) else deep_copy(value) for name, value in obj.items()}
-        made["metadata"] = dict(made["metadata"])
-        return made
+        updated: Object = {name: value if value is old.get(name) else deep_copy(value) for name, value in obj.items()}
+        updated["metadata"] = dict(updated["metadata"])
+        return updated
 
     write = Write(resource, target.namespace, target.name, change, target.subresource, options.write, is_replaced=True)
     try:
@@ -130,7 +130,7 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
         if error.reason != "NotFound" or not resource.create_on_update or target.subresource:
             raise
         obj = deep_copy(obj)  # it may share fields with the last state of the object
-        forget_revision(obj)
+        clear_revision(obj)
         stored = await registry.create(resource, target.namespace, obj, options.write)
         return responder.object(stored, 201)
     return responder.object(stored)
@@ -145,21 +145,21 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
         return await _apply(registry, request, target, options, responder)
     if kind == "strategic" and resource.is_custom:
         raise unsupported_media_type(CUSTOM_PATCHES)
-    a_patch = await read_patch(kind, request.body, resource.schema)
+    decoded_patch = await read_patch(kind, request.body, resource.schema)
 
     def change(old: Object) -> Object:
-        obj = a_patch.apply(old)
+        obj = decoded_patch.apply(old)
         if not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict):
             raise bad_request("the patch does not leave an object with metadata")
         if kind == "strategic":  # changes the fields of the Go type, which has neither apiVersion nor kind
             obj["apiVersion"], obj["kind"] = resource.api_version, resource.kind
         try:
             warnings = decode_object(
-                obj, resource.schema, resource.version, resource.kind, a_patch.duplicates, options.field_validation,
+                obj, resource.schema, resource.version, resource.kind, decoded_patch.duplicates, options.field_validation,
                 is_custom=resource.is_custom, known=old,
             )  # fmt: skip
         except StatusError as error:
-            raise a_patch.rejection(error, old) from None
+            raise decoded_patch.rejection(error, old) from None
         if obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version:
             raise bad_request("the patch may not change kind or apiVersion")
         obj["metadata"] = dict(obj["metadata"])  # because later steps change it
@@ -189,7 +189,7 @@ async def _delete_options(request: Request) -> DeleteOptions:
 
 
 def _options_in(query: Mapping[str, str]) -> Object:
-    """The DeleteOptions in the parameters of a request without a body. Raises BadRequest."""
+    """Returns the DeleteOptions in the parameters of a request without a body. Raises BadRequest."""
     options: Object = {"propagationPolicy": query.get("propagationPolicy")}
     if query.get("dryRun"):
         options["dryRun"] = [query["dryRun"]]
@@ -205,10 +205,10 @@ async def delete(registry: Registry, request: Request, target: RequestTarget) ->
     responder = Responder(registry, request, resource, READ_FORMS)
     options = await _delete_options(request)
     request.warnings.extend(delete_warnings(resource, options))
-    stored, is_gone = await registry.delete(resource, target.namespace, target.name, options)
-    if is_gone and not resource.returns_deleted:
+    stored, is_removed = await registry.delete(resource, target.namespace, target.name, options)
+    if is_removed and not resource.returns_deleted:
         return responder.unstored(_deleted_status(resource, stored.obj))
-    return responder.object(stored, 202 if options.cascades and not is_gone else 200)
+    return responder.object(stored, 202 if options.cascades and not is_removed else 200)
 
 
 def _deleted_status(resource: Resource, obj: Object) -> Object:
@@ -250,5 +250,5 @@ OBJECT_HANDLERS: Mapping[str, Handler] = {
     "patch": patch,
     "delete": delete,
 }
-PART_HANDLERS: Mapping[str, Handler] = {"get": get, "update": update, "patch": patch}
-"""The handlers of subresources that are part of the object, such as status."""
+SUBRESOURCE_HANDLERS: Mapping[str, Handler] = {"get": get, "update": update, "patch": patch}
+"""The handlers of subresources that are fields of the object, such as status."""

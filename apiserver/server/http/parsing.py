@@ -1,10 +1,10 @@
 """Parses the path, query and headers of a request, and reads its body within limits.
 
 Clients send the same headers and URLs repeatedly. Parsed ones are cached, up to a limit, so that most requests cost two
-look-ups in dictionaries.
+dictionary lookups.
 
 The pipeline reads the body after authorization. All unfinished bodies together have a limit: when it is reached, the connection
-whose body began first is closed. So clients that send slowly cannot use up the memory.
+with the oldest body is closed. So clients that send slowly cannot use up the memory.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from apiserver.errors import StatusError, bad_request, too_large
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 
-MAX_KNOWN = 1024
+MAX_CACHED = 1024
 """The number of parsed header blocks, and of URLs, that are cached."""
-MAX_KNOWN_BYTES = 4096
+MAX_CACHED_BYTES = 4096
 MAX_PARAMETERS = 1000
 _ALL_VALUES = {"command": "\0", "ports": ","}
-"""The only parameters of which all values are kept, and what is put between them. No argument of a command contains a NUL."""
+"""The parameters that keep all their values, with the separator. No argument of a command contains a NUL."""
 _JOINED = ("accept", "accept-encoding", "sec-websocket-protocol", "x-stream-protocol-version")
 _LISTS = ("impersonate-", "x-remote-")
-"""Repeated headers with these prefixes are all kept."""
+"""The prefixes of headers that keep all their repeated values."""
 
 
 class RequestConnection(Protocol):
@@ -55,7 +55,7 @@ class RequestConnection(Protocol):
 
 
 class Headers(NamedTuple):
-    """Parsed headers. values: by lower-case name, see Request."""
+    """Parsed headers. `values` has them by lower-case name, like `Request.headers`."""
 
     values: Mapping[str, str]
     accepts_gzip: bool
@@ -63,61 +63,61 @@ class Headers(NamedTuple):
 
 
 class ParsedUrl(NamedTuple):
-    """A parsed URL. path: decoded. query: the first value of each name. Requests share it, so nobody may change it."""
+    """A parsed URL: the decoded path, and the first value of each parameter. It is cached, and must not be mutated."""
 
     path: str
     query: Mapping[str, str]
 
 
-_known_headers: dict[tuple[tuple[bytes, bytes], ...], Headers] = {}
+_header_cache: dict[tuple[tuple[bytes, bytes], ...], Headers] = {}
 
 
 def read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
-    found = _known_headers.get(raw)
+    found = _header_cache.get(raw)
     if found is None:
         found = _read_headers(raw)
-        if sum(len(name) + len(value) for name, value in raw) <= MAX_KNOWN_BYTES:
-            if len(_known_headers) >= MAX_KNOWN:
-                _known_headers.clear()
-            _known_headers[raw] = found
+        if sum(len(name) + len(value) for name, value in raw) <= MAX_CACHED_BYTES:
+            if len(_header_cache) >= MAX_CACHED:
+                _header_cache.clear()
+            _header_cache[raw] = found
     return found
 
 
 def read_url(raw: str) -> ParsedUrl:
-    """Raises ValueError for more than MAX_PARAMETERS."""
-    return _read_known_url(raw) if len(raw) <= MAX_KNOWN_BYTES else _read_url(raw)
+    """Parses a request target. Raises ValueError for more than MAX_PARAMETERS."""
+    return _read_cached_url(raw) if len(raw) <= MAX_CACHED_BYTES else _read_url(raw)
 
 
 def _read_url(raw: str) -> ParsedUrl:
-    text = raw.partition("#")[0]
-    if not text.startswith("/"):
-        scheme, separator, rest = text.partition("://")
+    target = raw.partition("#")[0]
+    if not target.startswith("/"):
+        scheme, separator, rest = target.partition("://")
         if separator and scheme.lower() in ("http", "https"):
-            text = "/" + rest.partition("/")[2]  # absolute form, which clients send to proxies (RFC 9112 3.2.2)
-    path, _, query_text = text.partition("?")
+            target = "/" + rest.partition("/")[2]  # absolute form, which clients send to proxies (RFC 9112 3.2.2)
+    path, _, query_string = target.partition("?")
     query: dict[str, str] = {}
-    if not query_text:
+    if not query_string:
         return ParsedUrl(unquote(path), query)
-    for name, value in parse_qsl(query_text, keep_blank_values=True, max_num_fields=MAX_PARAMETERS):
+    for name, value in parse_qsl(query_string, keep_blank_values=True, max_num_fields=MAX_PARAMETERS):
         if name in _ALL_VALUES and name in query:
             value = f"{query.pop(name)}{_ALL_VALUES[name]}{value}"
         query.setdefault(name, value)
     return ParsedUrl(unquote(path), query)
 
 
-_read_known_url = lru_cache(maxsize=MAX_KNOWN)(_read_url)
+_read_cached_url = lru_cache(maxsize=MAX_CACHED)(_read_url)
 
 
 def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
     values: dict[str, str] = {}
     for raw_name, raw_value in raw:
-        name, text = raw_name.decode("utf-8", "replace").lower(), raw_value.decode("utf-8", "replace")
+        name, value = raw_name.decode("utf-8", "replace").lower(), raw_value.decode("utf-8", "replace")
         if name in values:
             if name.startswith(_LISTS):
-                text = f"{values[name]}\n{text}"  # header values have no newlines
+                value = f"{values[name]}\n{value}"  # header values have no newlines
             elif name in _JOINED:
-                text = f"{values[name]}, {text}"
-        values[name] = text
+                value = f"{values[name]}, {value}"
+        values[name] = value
     if len(values.get("accept", "")) > MAX_ACCEPT_CHARS:  # because `negotiate` caches it
         values["accept"] = values["accept"][:MAX_ACCEPT_CHARS]
     expects = values.get("expect", "").lower() == "100-continue"
@@ -130,34 +130,34 @@ MAX_UNFINISHED_BYTES = 64 * 1024 * 1024
 
 
 class Uploads:
-    """Reads bodies. unfinished: the bytes that have arrived of each unfinished body, by connection, the oldest first."""
+    """Reads request bodies. `unfinished` has the bytes received of each incomplete body, by connection, oldest first."""
 
     def __init__(self) -> None:
         self.unfinished: dict[RequestConnection, int] = {}
         self._total = 0
 
     async def read(self, connection: RequestConnection, headers: Headers, content: StreamReader) -> bytes:
-        """Raises RequestEntityTooLarge, and BadRequest if the body is not valid HTTP."""
+        """Reads a body. Raises RequestEntityTooLarge, or BadRequest if the body is not valid HTTP."""
         if int(headers.values.get("content-length", "0")) > MAX_BODY_BYTES:
             raise _rejection()
         if headers.expects_continue and connection.transport is not None:
             connection.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        parts: list[bytes] = []
+        chunks: list[bytes] = []
         size = 0
         try:
             while not content.at_eof():
-                part = await content.readany()
-                size += len(part)
+                chunk = await content.readany()
+                size += len(chunk)
                 if size > MAX_BODY_BYTES:
                     raise _rejection()
-                parts.append(part)
+                chunks.append(chunk)
                 if not content.is_eof():
-                    self._count(connection, len(part))
+                    self._count(connection, len(chunk))
         except web.RequestPayloadError as error:
             raise bad_request(f"the body cannot be read: {error}") from None
         finally:
             self._total -= self.unfinished.pop(connection, 0)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
     def _count(self, connection: RequestConnection, size: int) -> None:
         self.unfinished[connection] = self.unfinished.get(connection, 0) + size

@@ -41,11 +41,14 @@ from kvcluster.process.tasks import cancel_tasks
 
 Serve = Callable[[Request], Awaitable[Response]]
 Extension = Callable[[Request, Serve], Awaitable[Response | None]]
-"""(a request for no resource of this server, the handler for this server's documents) → another server's response, or None."""
+"""A handler for requests that are not for this server's resources.
+
+It takes the request and the handler of the local documents, and returns an extension server's response, or None.
+"""
 
 
 class Interceptor(Protocol):
-    """Gets every request. `await serve(request)` is the server's response. Raises nothing but what `serve` raises."""
+    """Middleware around every request. `await serve(request)` returns the response. It raises only what `serve` raises."""
 
     async def __call__(self, request: Request, serve: Serve) -> Response: ...
 
@@ -53,16 +56,18 @@ class Interceptor(Protocol):
 class Pipeline:
     """Serves the requests of one API server.
 
-    registry     reads and writes the objects
-    address      HOST:PORT, as shown in discovery
-    is_store_up  called for /readyz
-    gate         access control
-    handlers     for subresources that are not a part of their object, and for resources that are not stored
-    scheme       of the server's URL: "http" or "https"
-    in_flight    limits how many requests are served at once
-    interceptor  sees every request; may be replaced at any time, and requests that are being served keep theirs
-    extension    serves requests for API groups of other servers
-    auditor      writes the audit log
+    Args:
+        registry: The registry that reads and writes the objects.
+        address: HOST:PORT, as shown in discovery.
+        is_store_up: The health check for /readyz.
+        gate: The authenticator and authorizer.
+        handlers: The handlers of subresources that are not fields of their object, and of resources that are not
+            stored.
+        extension: The handler for API groups of extension servers.
+        scheme: The scheme of the server's URL: "http" or "https".
+        in_flight: The limits on concurrent requests.
+        interceptor: Middleware around every request. It may be replaced at any time; requests in flight keep theirs.
+        auditor: The middleware that writes the audit log.
     """
 
     def __init__(
@@ -90,7 +95,8 @@ class Pipeline:
         self._handlers = handlers
         self._address = address
         self._is_store_up = is_store_up
-        self._writes: dict[asyncio.Future[Response], asyncio.Task[None]] = {}  # by what their clients wait for
+        # keyed by the future that the client awaits
+        self._writes: dict[asyncio.Future[Response], asyncio.Task[None]] = {}
         self._routed: Catalog | None = None  # the catalog that `_routes` is for
         self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, Series]] = {}
 
@@ -101,15 +107,16 @@ class Pipeline:
         return indented(response) if wants_indented(request) else response
 
     def find(self, request: Request, max_bytes: int) -> Response | None:
-        """The response to a request without parameters for an object that is in memory.
+        """Serves a GET without parameters for a cached object, on a synchronous fast path.
 
-        None: `handle` has to serve another copy of the request, because it has to wait, or the response is an error or longer.
+        Returns None if the request would have to wait, or the response is an error or larger than `max_bytes`. Then
+        `handle` must serve a fresh copy of the request.
         """
         if self.interceptor is not None or self.auditor is not None or wants_indented(request):
             return None
-        began_s = perf_counter()
+        started_s = perf_counter()
         try:
-            if not try_admit(request, self._gate) or not self.in_flight.has_place(READING):
+            if not try_admit(request, self._gate) or not self.in_flight.has_capacity(READING):
                 return None
             found = self._route(request)
             if found is None or found[0] is not OBJECT_HANDLERS["get"]:
@@ -120,7 +127,7 @@ class Pipeline:
             return None
         if response is None or len(response.body) > max_bytes:
             return None
-        counts.record(response.status, perf_counter() - began_s)
+        counts.record(response.status, perf_counter() - started_s)
         return response
 
     async def _audit(self, request: Request) -> Response:
@@ -183,7 +190,7 @@ class Pipeline:
 
     async def _dispatch(self, request: Request, seat: Seat) -> Response:
         """Serves an authorized request. `seat` is what it occupies in `in_flight`."""
-        began_s = perf_counter()
+        started_s = perf_counter()
         counts = None
         try:
             found = self._route(request)
@@ -200,15 +207,15 @@ class Pipeline:
         finally:
             self.in_flight.leave(seat)
         if request.warnings:
-            warnings = dict.fromkeys(request.warnings)  # a write that was retried has given them twice
+            warnings = dict.fromkeys(request.warnings)  # a retried write adds its warnings again
             response = response._replace(warnings=tuple(warnings))
         if counts is not None:
             is_stream = request.info.is_long_running and response.stream is not None
-            counts.record(response.status, None if is_stream else perf_counter() - began_s)
+            counts.record(response.status, None if is_stream else perf_counter() - started_s)
         return response
 
     def _route(self, request: Request) -> tuple[Handler, RequestTarget, Series] | None:
-        """The handler, the target and the metrics of a request; None for a path that is not below a served group version.
+        """Returns the handler, the target and the metrics of a request; None for a path that is not below a served group version.
 
         Raises NotFound for a resource that is not served, MethodNotAllowed.
         """
@@ -251,7 +258,7 @@ class Pipeline:
 
 
 def _close_unread(response: Response) -> None:
-    """Closes the connection to another server in a response that nobody waits for any more."""
+    """Closes the upstream connection of a response that no client is waiting for."""
     if response.stream is not None:
         response.stream.close()
     if response.tunnel is not None:

@@ -1,6 +1,6 @@
 """The query parameters of lists and watches: selectors, resourceVersion, limit and continue.
 
-Upstream: apimachinery pkg/apis/meta/internalversion/validation, and the API concepts in its documentation.
+Upstream: apimachinery/pkg/apis/meta/internalversion/validation, and "API Concepts" in the Kubernetes documentation.
 """
 
 from __future__ import annotations
@@ -27,12 +27,14 @@ _NUMBER = re.compile(r"[+-]?[0-9]+")
 
 
 class SelectionPredicate(NamedTuple):
-    """Which objects a list or a watch contains.
+    """The predicate that selects the objects of a list or a watch.
 
-    accepts: None selects everything. key: namespace, labels and fields; equal selections have equal keys. trigger: the field by
-    which the watch cache finds the watches that a change concerns.
-    accepts_view: for objects that a webhook converts: compares the selected fields of the requested version. `accepts` and `key`
-    are only about the others.
+    Attributes:
+        accepts: The filter function, or None to select everything.
+        key: The namespace, labels and fields. Equal selections have equal keys.
+        trigger: The field by which the watch cache indexes this watch.
+        accepts_view: The filter on fields of the requested version, for objects that a webhook converts. `accepts` and
+            `key` cover only the other fields.
     """
 
     accepts: Callable[[Stored], bool] | None
@@ -42,23 +44,23 @@ class SelectionPredicate(NamedTuple):
 
     @property
     def accepts_inside(self) -> Callable[[Stored], bool] | None:
-        """`accepts` for a caller that reads only the objects of this namespace; None if all of them are selected."""
+        """The filter for a caller that reads only this namespace; None if it selects all objects there."""
         return self.accepts if self.key[1] or self.key[2] else None
 
 
 def parse_selection(resource: Resource, namespace: str, name: str, query: Mapping[str, str]) -> SelectionPredicate:
-    """Raises BadRequest for a selector that cannot be parsed, or names a field that this kind cannot be selected by."""
-    labels_text, fields_text = query.get("labelSelector", ""), query.get("fieldSelector", "")
-    if not labels_text and not fields_text and not name:
+    """Parses the selectors. Raises BadRequest for a syntax error, or a field that this kind does not support."""
+    label_selector, field_selector = query.get("labelSelector", ""), query.get("fieldSelector", "")
+    if not label_selector and not field_selector and not name:
         if not namespace:
             return EVERYTHING
         return SelectionPredicate(
             _in_namespace(resource, namespace), (namespace, "", ""), _namespace_trigger(namespace)
         )
-    labels = parse_label_selector(labels_text)
+    labels = parse_label_selector(label_selector)
     if name:
-        fields_text = f"metadata.name={name}" + (f",{fields_text}" if fields_text else "")
-    fields = parse_field_selector(fields_text)
+        field_selector = f"metadata.name={name}" + (f",{field_selector}" if field_selector else "")
+    fields = parse_field_selector(field_selector)
     accepts_view = None
     if resource.conversion is not None:
         own = FieldSelector(tuple(term for term in fields.terms if term.field in resource.field_labels))
@@ -112,7 +114,7 @@ def _namespace_trigger(namespace: str) -> Trigger:
 
 
 def _find_trigger(resource: Resource, namespace: str, fields: FieldSelector) -> Trigger | None:
-    """The field that the fewest objects share: the name, else a selected field such as a pod's node, else the namespace."""
+    """Returns the most selective field: the name, else a selected field such as a pod's node, else the namespace."""
     name = fields.find_exact("metadata.name")
     if name is not None:
         return Trigger("metadata.name", _read_name, name)
@@ -124,47 +126,47 @@ def _find_trigger(resource: Resource, namespace: str, fields: FieldSelector) -> 
 
 
 def parse_bool(query: Mapping[str, str], name: str) -> bool:
-    """False if the parameter is absent, "false" or "0"; else true, even for "" (apimachinery, Convert_Slice_string_To_bool)."""
-    text = query.get(name)
-    return text is not None and text.lower() not in ("false", "0")
+    """Parses a flag like apimachinery's Convert_Slice_string_To_bool: false only if absent, "false" or "0"."""
+    value = query.get(name)
+    return value is not None and value.lower() not in ("false", "0")
 
 
 def parse_page_request(query: Mapping[str, str]) -> PageRequest:
-    """Parses which revision and which page of a list the client asks for. Raises BadRequest."""
-    text, limit = query.get("resourceVersion", ""), max(parse_number(query, "limit"), 0)
+    """Parses the revision and the page that a list requests. Raises BadRequest."""
+    value, limit = query.get("resourceVersion", ""), max(parse_number(query, "limit"), 0)
     if query.get("continue"):
         position = decode_continue(query["continue"])
-        if text not in ("", "0"):
-            asked_revision(query)
+        if value not in ("", "0"):
+            requested_revision(query)
             raise bad_request("specifying resource version is not allowed when using continue")
         return PageRequest(None, False, limit, position)
-    if not text:
+    if not value:
         return PageRequest(None, False, limit) if limit else NEWEST
-    revision = asked_revision(query)
+    revision = requested_revision(query)
     match = query.get("resourceVersionMatch")
     return PageRequest(revision, match == EXACT or (not match and limit > 0 and revision > 0), limit)
 
 
-def asked_revision(query: Mapping[str, str]) -> int:
-    """resourceVersion as a number; 0 if it is absent or "0". Raises BadRequest for other values."""
-    text = query.get("resourceVersion", "")
+def requested_revision(query: Mapping[str, str]) -> int:
+    """Parses resourceVersion. Returns 0 if it is absent. Raises BadRequest for an invalid value."""
+    value = query.get("resourceVersion", "")
     try:
-        return parse_revision(text)
+        return parse_revision(value)
     except ValueError as error:
-        why = f'Invalid value: "{text}": {error}'
-        raise bad_request(f"invalid resource version: resourceVersion: {why}") from None
+        detail = f'Invalid value: "{value}": {error}'
+        raise bad_request(f"invalid resource version: resourceVersion: {detail}") from None
 
 
 def parse_number(query: Mapping[str, str], name: str) -> int:
-    """0 if the parameter is absent. Raises BadRequest, with Go's error message, for a value that is not a 64-bit number."""
-    text = query.get(name, "")
-    if not text:
+    """Parses a 64-bit integer parameter; 0 if it is absent. Raises BadRequest with Go's error message."""
+    value = query.get(name, "")
+    if not value:
         return 0
-    if not _NUMBER.fullmatch(text):
-        raise bad_request(f'strconv.ParseInt: parsing "{text}": invalid syntax')
-    if len(text) > 20 or not -MAX_REVISION - 1 <= int(text) <= MAX_REVISION:
-        raise bad_request(f'strconv.ParseInt: parsing "{text}": value out of range')
-    return int(text)
+    if not _NUMBER.fullmatch(value):
+        raise bad_request(f'strconv.ParseInt: parsing "{value}": invalid syntax')
+    if len(value) > 20 or not -MAX_REVISION - 1 <= int(value) <= MAX_REVISION:
+        raise bad_request(f'strconv.ParseInt: parsing "{value}": value out of range')
+    return int(value)
 
 
 def check_list_options(query: Mapping[str, str], *, is_watch: bool) -> None:
@@ -180,12 +182,12 @@ def check_list_options(query: Mapping[str, str], *, is_watch: bool) -> None:
 
 def _watch_causes(query: Mapping[str, str], match: str, initial: str) -> Causes:
     if initial and match != NOT_OLDER_THAN:
-        text = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
-        yield forbidden("resourceVersionMatch", text)
+        message = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
+        yield forbidden("resourceVersionMatch", message)
     if match:
         if not initial:
-            text = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
-            yield forbidden("resourceVersionMatch", text)
+            message = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
+            yield forbidden("resourceVersionMatch", message)
         if match != NOT_OLDER_THAN:
             yield not_supported("resourceVersionMatch", match, (NOT_OLDER_THAN,))
     if query.get("continue"):
@@ -196,8 +198,8 @@ def _list_causes(query: Mapping[str, str], match: str, initial: str) -> Causes:
     version = query.get("resourceVersion", "")
     if match:
         if not version:
-            text = "resourceVersionMatch is forbidden unless resourceVersion is provided"
-            yield forbidden("resourceVersionMatch", text)
+            message = "resourceVersionMatch is forbidden unless resourceVersion is provided"
+            yield forbidden("resourceVersionMatch", message)
         if query.get("continue"):
             yield forbidden("resourceVersionMatch", "resourceVersionMatch is forbidden when continue is provided")
         if match not in (EXACT, NOT_OLDER_THAN):

@@ -15,14 +15,14 @@ BUCKETS_S = (
 METHODS = {"create": "POST", "update": "PUT"}
 """Verbs that kube-apiserver counts under the name of the HTTP method."""
 MAX_SERIES = 20_000
-"""When there are so many series, no new ones are added: clients can define any number of custom resources."""
+"""The cardinality limit, above which no series is added. Clients can define any number of custom resources."""
 
 Labels = tuple[str, str, str, str, str, str]
-"""(verb, group, version, resource, subresource, scope)."""
+"""The label values: verb, group, version, resource, subresource and scope."""
 
 
 class Series:
-    """The counters of one kind of request.
+    """The counters for one set of labels.
 
     `codes` counts the responses by status. `durations` is a histogram: the count in each bucket, the count above the
     last one, and the sum in seconds.
@@ -49,7 +49,7 @@ class RequestCounts:
         self.series: dict[Labels, Series] = {}
 
     def find(self, info: RequestInfo) -> Series:
-        """The counters of requests like this one."""
+        """Returns the counters of requests like this one."""
         scope = "resource" if info.name else "namespace" if info.namespace else "cluster"
         verb = METHODS.get(info.verb) or info.verb.upper()
         labels = (verb, info.group, info.version, info.resource, info.subresource, scope)

@@ -3,7 +3,8 @@
     /api/v1/…  /apis/GROUP/VERSION/…      then  [watch/][namespaces/NS/]PLURAL[/NAME[/SUBRESOURCE]]
 
 Authorization, limits, routing and metrics use this one RequestInfo, so the verb that was authorized is the one that is executed.
-It does not depend on what is served: a client without rights does not learn which resources exist.
+It does not depend on what is served: a client without permissions does not learn which resources exist.
+
 Upstream: apiserver/pkg/endpoints/request/requestinfo.go.
 """
 
@@ -20,7 +21,7 @@ from apiserver.server.auth import ANONYMOUS_USER, AuthChain, User
 from apiserver.server.http.query import parse_bool
 
 REQUEST_TIMEOUT_S = 60.0
-"""The default of kube-apiserver's --request-timeout; then the status is 504. A client may ask for less."""
+"""The default of kube-apiserver's --request-timeout, after which the status is 504. A client may request less."""
 NAMESPACES = "namespaces"
 OTHER_VERB = ""
 """The verb of OPTIONS and all methods without one. Roles allow it with "*" only."""
@@ -34,15 +35,16 @@ _LONG_RUNNING_SUBRESOURCES = ("attach", "exec", "log", "portforward", "proxy")
 class RequestInfo(NamedTuple):
     """The parsed attributes of a request: verb, resource and object.
 
-    verb             the one that is authorized, such as "list"; for a path that names no resource, the method in lower case
-    group            "" for the core group
-    version          "" for a path that names no resource
-    resource         the plural
-    namespace        a request for one namespace has it here and as `name`
-    name             as in the path; "" for a collection
-    subresource      such as "status"
-    is_long_running  a watch or a stream, which may stay open for hours
-    extra            what follows the subresource in the path
+    Attributes:
+        verb: The verb to authorize, such as "list"; for a non-resource request, the method in lower case.
+        group: The API group; "" for the core group.
+        version: The API version; "" for a non-resource request.
+        resource: The resource's plural.
+        namespace: The namespace. A request for a Namespace object has it here and as `name`.
+        name: The name in the path; "" for a collection.
+        subresource: The subresource, such as "status".
+        is_long_running: Whether it is a watch or a stream, which may stay open for hours.
+        extra: The path segments after the subresource.
     """
 
     verb: str
@@ -57,18 +59,18 @@ class RequestInfo(NamedTuple):
 
 
 def read_request_info(method: str, path: str, query: Mapping[str, str]) -> RequestInfo:
-    """Parses a request's method, path and query. path: decoded."""
-    parts = path[1:].split("/")
-    if "" in parts:
-        parts = [part for part in parts if part]
-    if len(parts) >= 3 and parts[0] == "api":
+    """Parses a request's method, decoded path and query."""
+    segments = path[1:].split("/")
+    if "" in segments:
+        segments = [segment for segment in segments if segment]
+    if len(segments) >= 3 and segments[0] == "api":
         group = ""
-        version = parts[1]
-        rest = parts[2:]
-    elif len(parts) >= 4 and parts[0] == "apis":
-        group = parts[1]
-        version = parts[2]
-        rest = parts[3:]
+        version = segments[1]
+        rest = segments[2:]
+    elif len(segments) >= 4 and segments[0] == "apis":
+        group = segments[1]
+        version = segments[2]
+        rest = segments[3:]
     else:
         return RequestInfo(method.lower())
     verb = _VERBS.get(method, OTHER_VERB)
@@ -92,25 +94,26 @@ def read_request_info(method: str, path: str, query: Mapping[str, str]) -> Reque
 
 
 class Request:
-    """One request.
+    """A request to the API server.
 
-    method        in upper case
-    path          decoded
-    url           path and query as they were sent, percent-encoded
-    query         the first value of each name; of `command` all values, with a NUL between them
-    headers       by lower-case name; the last value of a header that came several times, but all values, with a newline between
-                  them, of Impersonate-* and X-Remote-*
-    unread        reads a body that has not arrived yet; the pipeline calls it after authorization
-    user          set by the pipeline's authentication, or by a caller in the same process
-    certificate   the client's, as DER, checked by TLS; b"" without one
-    is_from_pod   whether a process in a pod on this host sent it
-    gate          the access control of the server, set by the pipeline
-    info          what the request asks for
-    faults        what an interceptor has done to the request, for its log
-    warnings      for the client, about the resource, the body and the object
-    annotations   from admission, for the audit log, by key
-    address       the client's, for the audit log; "" in the same process
-    shares_objects  whether a watch may yield the server's own objects instead of lines, to a caller in the same process
+    Attributes:
+        method: The HTTP method, in upper case.
+        path: The decoded path.
+        url: The path and query as they were sent, percent-encoded.
+        query: The first value of each parameter. `command` has all its values, separated by NUL.
+        headers: The headers by lower-case name. A repeated header has its last value, but Impersonate-* and X-Remote-*
+            have all values, separated by newlines.
+        unread: A callback that reads a body that has not arrived yet. The pipeline calls it after authorization.
+        user: The user, set by authentication or by an in-process caller.
+        certificate: The client certificate (DER), verified by TLS; b"" without one.
+        is_from_pod: Whether a process in a pod on this host sent the request.
+        gate: The server's authenticator and authorizer, set by the pipeline.
+        info: The parsed verb, resource and object.
+        faults: The faults that an interceptor has injected, for the request log.
+        warnings: The warnings for the client.
+        annotations: The audit annotations from admission.
+        address: The client's address, for the audit log; "" for an in-process caller.
+        shares_objects: Whether a watch may yield the server's own objects instead of lines to an in-process caller.
     """
 
     __slots__ = (
@@ -157,18 +160,21 @@ class Request:
 
 
 def request_timeout_s(query: Mapping[str, str]) -> float:
-    """Seconds a request may take, from the parameter `timeout`, a duration as Go writes it ("1m30s"). Raises BadRequest."""
-    text = query.get("timeout")
-    if not text:
+    """Returns the timeout in seconds, from the Go duration in `timeout` ("1m30s"). Raises BadRequest."""
+    value = query.get("timeout")
+    if not value:
         return REQUEST_TIMEOUT_S
-    seconds = parse_duration(text)
+    seconds = parse_duration(value)
     if seconds is None:
-        raise bad_request(f'invalid timeout specified in the request URL - time: invalid duration "{text}"')
+        raise bad_request(f'invalid timeout specified in the request URL - time: invalid duration "{value}"')
     return min(seconds, REQUEST_TIMEOUT_S) if seconds > 0 else REQUEST_TIMEOUT_S
 
 
 class RequestTarget(NamedTuple):
-    """The object or the collection that a request is for. namespace "": all, or the resource has none. name "": a collection."""
+    """The object or collection that a request addresses.
+
+    An empty `namespace` means all namespaces or a cluster-scoped resource. An empty `name` means a collection.
+    """
 
     resource: Resource
     namespace: str

@@ -1,6 +1,6 @@
-"""Responses: objects, lists and errors in the format that the client asked for.
+"""Responses: objects, lists and errors in the negotiated format.
 
-The JSON of an object is its stored bytes. Its protobuf message is made once and kept with it, for all responses and watches.
+The JSON of an object is its stored bytes. Its protobuf message is encoded once and cached with it, for all responses and watches.
 
 Upstream: apiserver/pkg/endpoints/handlers/responsewriters.
 """
@@ -63,12 +63,12 @@ from kvcluster.errors import EtcdError, KvClusterError
 log = logging.getLogger(__name__)
 
 WATCH_BUFFER_BYTES = 4 * 1024 * 1024
-"""The connection of a watch or a log is closed when more than this waits for its client."""
+"""The size of the write buffer above which the connection of a watch or a log is closed."""
 YAML_FACTOR = 8
-"""How much longer it takes to encode an object in YAML than in JSON."""
-ENCODE_AT_ONCE = 200
+"""The cost of encoding an object in YAML, relative to JSON."""
+ENCODE_BATCH_SIZE = 200
 """The number of objects of a list that are encoded in protobuf before other requests are served."""
-SHARED_PART_BYTES, PART_BYTES, SLOW_BYTES = 4 * LONG_BYTES, LONG_BYTES, LONG_BYTES // 8
+SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * LONG_BYTES, LONG_BYTES, LONG_BYTES // 8
 """Chunk sizes of a long list: for encoded objects, with shared chunks and without; and for other objects."""
 META_VERSION, PARTIAL_MESSAGE = "meta.k8s.io/v1", "meta.v1.PartialObjectMetadata"
 
@@ -77,35 +77,35 @@ LIST_FORMS = (OBJECT, TABLE, PARTIAL_LIST, PARTIAL)
 
 
 class Outlet(Protocol):
-    """Receives what a live stream sends: a connection, or a queue. Its methods may not raise."""
+    """The receiver of a live stream: a connection or a queue. Its methods must not raise."""
 
     def deliver(self, lines: EncodedLines) -> bool:
-        """False: too much is waiting to be sent already, and the stream ends."""
+        """Sends lines. Returns False if the buffer is full, which terminates the stream."""
         ...
 
     def finish(self) -> None:
-        """The regular end, after everything was delivered."""
+        """Closes the stream normally, after everything was delivered."""
         ...
 
     def abort(self) -> None:
-        """The end of a stream whose client is too slow."""
+        """Aborts the stream of a client that is too slow."""
         ...
 
 
 class BodyStream(Protocol):
-    """A response body without a known end: `initial` first, piece by piece, then `attach`. `read_stream` does both."""
+    """A streaming response body: iterate over `initial`, then call `attach`. `read_stream` does both."""
 
     def initial(self) -> AsyncIterator[EncodedLines]: ...
 
     def attach(self, outlet: Outlet) -> None: ...
 
     def close(self) -> None:
-        """Must be called at the end. Idempotent."""
+        """Releases the stream. It must always be called, and is idempotent."""
         ...
 
 
 class Tunnel(NamedTuple):
-    """A connection to another server, which the client's connection is joined with when it is upgraded. waits: see `join`."""
+    """An upstream connection that is joined to the client's after an upgrade. `join` describes `waits`."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
@@ -113,16 +113,17 @@ class Tunnel(NamedTuple):
 
 
 class Response(NamedTuple):
-    """The body is `body` and then `rest`, which several responses may share so that it is not copied; or it is `stream`.
+    """An HTTP response. Its body is either `body` followed by `rest`, or `stream`.
 
-    status         the HTTP status
-    headers        a dict, or a CIMultiDict if a header may come several times
-    body           sent first
-    stream         a body without a known end, in place of `body` and `rest`
-    warnings       messages for Warning headers
-    rest           the shared end of the body
-    tunnel         the connection that follows after the status 101
-    is_upgradable  a client that asks for a WebSocket gets the body in its messages
+    Attributes:
+        status: The HTTP status code.
+        headers: A dict, or a CIMultiDict if a header may be repeated.
+        body: The start of the body.
+        stream: A streaming body, in place of `body` and `rest`.
+        warnings: The messages for Warning headers.
+        rest: The remainder of the body, which several responses may share without copying.
+        tunnel: The upstream connection after status 101.
+        is_upgradable: Whether a client that requests a WebSocket receives the body as messages.
     """
 
     status: int
@@ -141,16 +142,17 @@ class Response(NamedTuple):
 
 MAX_WARNINGS_CHARS = 4096
 MAX_WARNING_CHARS = 256
-"""Limit for each warning if all together are longer than MAX_WARNINGS_CHARS. Clients reject responses with long headers."""
+"""The length to which warnings are truncated if they exceed MAX_WARNINGS_CHARS in total. Clients reject long headers.
+"""
 
 
 def warning_values(warnings: Iterable[str]) -> list[str]:
-    """Values of Warning headers (RFC 7234 5.5; Kubernetes uses code 299), each once, with the limits of Kubernetes."""
+    """Formats Warning headers (RFC 7234 5.5, code 299), deduplicated and truncated as in Kubernetes."""
     messages = list(dict.fromkeys(warnings))
     if sum(map(len, messages)) > MAX_WARNINGS_CHARS:
-        messages = [text[:MAX_WARNING_CHARS] for text in messages[: MAX_WARNINGS_CHARS // MAX_WARNING_CHARS]]
-    quoted = (text.replace("\\", "\\\\").replace('"', '\\"') for text in messages)
-    return [f'299 - "{text}"' for text in quoted]
+        messages = [warning[:MAX_WARNING_CHARS] for warning in messages[: MAX_WARNINGS_CHARS // MAX_WARNING_CHARS]]
+    quoted = (warning.replace("\\", "\\\\").replace('"', '\\"') for warning in messages)
+    return [f'299 - "{warning}"' for warning in quoted]
 
 
 def json_response(obj: Object) -> Response:
@@ -161,18 +163,18 @@ def bytes_response(body: bytes, status: int = 200, content_type: str = JSON) -> 
     return Response(status, {"Content-Type": content_type}, body)
 
 
-def text_response(text: str, status: int = 200) -> Response:
+def text_response(content: str, status: int = 200) -> Response:
     headers = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Type-Options": "nosniff"}
-    return Response(status, headers, text.encode())
+    return Response(status, headers, content.encode())
 
 
 # Objects and lists -------------------------------------------------------------------------------------------------
 
 
 class Responder:
-    """Builds the response to a request for stored objects, in the format that the client asked for.
+    """Builds the response to a request for stored objects, in the negotiated format.
 
-    forms: the formats that this request can have, such as TABLE. Raises NotAcceptable if the client accepts none of them, and
+    `forms` are the supported forms, such as TABLE. Raises NotAcceptable if the client accepts none of them, and
     Invalid for an unknown includeObject.
     """
 
@@ -194,8 +196,8 @@ class Responder:
         self._resource = resource
         self._include = request.query.get("includeObject") or INCLUDE_METADATA
         if self.format.form == TABLE and self._include not in (INCLUDE_METADATA, INCLUDE_NONE, INCLUDE_OBJECT):
-            why = "must be 'Metadata', 'Object', 'None', or empty"
-            raise invalid("meta.k8s.io", "TableOptions", "", [invalid_value("includeObject", self._include, why)])
+            detail = "must be 'Metadata', 'Object', 'None', or empty"
+            raise invalid("meta.k8s.io", "TableOptions", "", [invalid_value("includeObject", self._include, detail)])
         self._clock = registry.clock
         self._headers = {"Content-Type": self.format.media}
 
@@ -215,7 +217,7 @@ class Responder:
         return Response(status, self._headers, body)
 
     def unstored(self, obj: Object) -> Response:
-        """An object that has its own apiVersion and kind, such as the Status of a deletion."""
+        """Responds with an object that has its own apiVersion and kind, such as the Status of a deletion."""
         return Response(200, self._headers, encode_as(self.format.media, obj))
 
     def _table(self, items: Sequence[Stored], metadata: Object) -> Object:
@@ -230,7 +232,7 @@ class Responder:
         )
 
     def list(self, items: Sequence[Stored], metadata: Object) -> Response:
-        """A list of objects. metadata: the list's own."""
+        """Responds with a list of objects. `metadata` is the ListMeta."""
         resource, (form, media) = self._resource, self.format
         if form == TABLE:
             body = encode_as(media, self._table(items, metadata))
@@ -246,14 +248,14 @@ class Responder:
         return Response(200, self._headers, body)
 
     def weigh(self, items: Sequence[Stored]) -> int:
-        """The work of encoding these objects, for `offload`. Whole objects in JSON and protobuf are encoded already."""
+        """Returns the cost of encoding these objects, for `offload`. Whole objects in JSON and protobuf cost nothing."""
         form, media = self.format
         if form == OBJECT and media != YAML:
             return 0
         return size_of(items) * (YAML_FACTOR if media == YAML else 1)
 
     async def page(self, page: Page) -> Response:
-        """A list, or one page of it. Its JSON items are joined once for all clients that read it before it changes."""
+        """Responds with a list, or one page of it. Its JSON items are joined once and cached until it changes."""
         resource, (form, media) = self._resource, self.format
         metadata: Object = {"resourceVersion": str(page.revision)}
         if page.token:
@@ -261,18 +263,18 @@ class Responder:
             if page.remaining is not None:
                 metadata["remainingItemCount"] = page.remaining
         shared = page.shared if form == OBJECT and media == JSON else None
-        kept = None if shared is None else shared.find(resource)
-        if kept is None:
+        cached = None if shared is None else shared.find(resource)
+        if cached is None:
             if size_of_page(page) > LONG_BYTES:
                 return await self._long_list(page, metadata)
             if shared is None:
                 if form == OBJECT and media == PROTOBUF:
                     await encode_messages(resource, page.items)
                 return await offload(self.weigh(page.items), self.list, page.items, metadata)
-            kept = _list_tail(resource, page.items), len(page.items)
-            shared.keep(resource, *kept)
+            cached = _list_tail(resource, page.items), len(page.items)
+            shared.keep(resource, *cached)
         head = encode(_list_head(resource, metadata))[:-1]
-        return Response(200, self._headers, head, rest=kept[0])
+        return Response(200, self._headers, head, rest=cached[0])
 
     async def _long_list(self, page: Page, metadata: Object) -> Response:
         request, (form, media) = self._request, self.format
@@ -281,8 +283,12 @@ class Responder:
             encoding = await self._frame_protobuf(page.items, metadata)
         else:
             encoding = self._frame_text(metadata, is_indented=is_indented)
-            if encoding.part_bytes == PART_BYTES and page.shared is not None and size_of_page(page) <= MAX_SHARED_BYTES:
-                encoding = encoding._replace(part_bytes=SHARED_PART_BYTES)
+            if (
+                encoding.chunk_bytes == CHUNK_BYTES
+                and page.shared is not None
+                and size_of_page(page) <= MAX_SHARED_BYTES
+            ):
+                encoding = encoding._replace(chunk_bytes=SHARED_CHUNK_BYTES)
         shared = page.shared if form == OBJECT else None  # tables contain ages
         headers, kind = self._headers, LongList
         if accepts_gzip(request.headers.get("accept-encoding", "")):
@@ -291,14 +297,14 @@ class Responder:
         return Response(200, headers, stream=body)
 
     def _frame_text(self, metadata: Object, *, is_indented: bool) -> Encoding:
-        """JSON and YAML: what surrounds the items of a list is an empty list."""
+        """Returns the JSON or YAML encoding of a list. Its head and tail are taken from an empty list."""
         form, media = self.format
 
         def write(items: Sequence[Stored]) -> bytes:
             body = self.list(items, metadata).body
             return indent(body) if is_indented else body
 
-        async def encode_some(items: Sequence[Stored]) -> bytes:
+        async def encode_batch(items: Sequence[Stored]) -> bytes:
             if form == OBJECT and media == JSON and not is_indented:
                 return b",".join(_encode_items(self._resource, items))
             body = await offload(size_of(items), write, items)
@@ -313,32 +319,32 @@ class Responder:
             tail = b"\n  ]\n}" if is_indented else b"]}"
             head, separator = empty[: empty.rindex(b"]")], b","
         is_quick = form == OBJECT and media == JSON and not is_indented
-        return Encoding(head, encode_some, separator, tail, PART_BYTES if is_quick else SLOW_BYTES)
+        return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES if is_quick else SLOW_CHUNK_BYTES)
 
     async def _frame_protobuf(self, items: Sequence[Stored], metadata: Object) -> Encoding:
-        """A protobuf message begins with its length, so everything is encoded before the response begins.
+        """Returns the protobuf encoding of a list. It is length-prefixed, so all items are encoded up front.
 
-        The messages of whole objects are kept. Metadata is encoded again when it is sent.
+        The messages of whole objects are cached. Metadata is encoded again when it is sent.
         """
         resource, is_whole = self._resource, self.format.form == OBJECT
 
-        def write(some: Sequence[Stored]) -> bytes:
+        def write(batch: Sequence[Stored]) -> bytes:
             if is_whole:
-                return encode_items([message_of(resource, stored) for stored in some])
-            return encode_items([encode_message(PARTIAL_MESSAGE, partial_object(stored.obj)) for stored in some])
+                return encode_items([message_of(resource, stored) for stored in batch])
+            return encode_items([encode_message(PARTIAL_MESSAGE, partial_object(stored.obj)) for stored in batch])
 
-        async def encode_some(some: Sequence[Stored]) -> bytes:
-            return await offload(self.weigh(some), write, some)
+        async def encode_batch(batch: Sequence[Stored]) -> bytes:
+            return await offload(self.weigh(batch), write, batch)
 
-        size = begin = 0
-        while begin < len(items):
-            end = end_of_chunk(items, begin, SLOW_BYTES)
-            size += len(await encode_some(items[begin:end]))
-            begin = end
+        size = start = 0
+        while start < len(items):
+            end = end_of_chunk(items, start, SLOW_CHUNK_BYTES)
+            size += len(await encode_batch(items[start:end]))
+            start = end
             await asyncio.sleep(0)
         api_version, kind = (resource.api_version, resource.list_kind) if is_whole else (META_VERSION, PARTIAL_LIST)
         head, tail = frame_list(api_version, kind, metadata, size)
-        return Encoding(head, encode_some, b"", tail, SLOW_BYTES)
+        return Encoding(head, encode_batch, b"", tail, SLOW_CHUNK_BYTES)
 
 
 def _list_head(resource: Resource, metadata: Object) -> Object:
@@ -346,35 +352,38 @@ def _list_head(resource: Resource, metadata: Object) -> Object:
 
 
 def _item(resource: Resource, stored: Stored) -> Object:
-    """The object as an item of a list. As in kube-apiserver, only those of custom resources have kind and apiVersion."""
+    """Returns the object as an item of a list.
+
+    As in kube-apiserver, only those of custom resources have kind and apiVersion.
+    """
     obj = stored.obj
     return obj if resource.is_custom else {key: obj[key] for key in obj if key not in ("kind", "apiVersion")}
 
 
 def _encode_items(resource: Resource, items: Sequence[Stored]) -> list[bytes]:
-    """`_item` of each object, in JSON: their stored bytes, which begin with kind and apiVersion."""
+    """Encodes the `_item` of each object in JSON, from its stored bytes, which start with kind and apiVersion."""
     if resource.is_custom:
         return [stored.encoded for stored in items]
-    begin = encode({"kind": resource.kind, "apiVersion": resource.api_version})[:-1] + b","
-    size = len(begin)
+    prefix = encode({"kind": resource.kind, "apiVersion": resource.api_version})[:-1] + b","
+    size = len(prefix)
     return [
-        b"{" + encoded[size:] if (encoded := stored.encoded).startswith(begin) else encode(_item(resource, stored))
+        b"{" + encoded[size:] if (encoded := stored.encoded).startswith(prefix) else encode(_item(resource, stored))
         for stored in items
     ]
 
 
 def _list_tail(resource: Resource, items: Sequence[Stored]) -> bytes:
-    """The items of a list in JSON, and its end."""
+    """Encodes the items of a list in JSON, with the closing brackets."""
     if not items:
         return b',"items":[]}'
-    parts = _encode_items(resource, items)
-    parts[0] = b',"items":[' + parts[0]
-    parts[-1] += b"]}"
-    return b",".join(parts)
+    encoded_items = _encode_items(resource, items)
+    encoded_items[0] = b',"items":[' + encoded_items[0]
+    encoded_items[-1] += b"]}"
+    return b",".join(encoded_items)
 
 
 def message_of(resource: Resource, stored: Stored) -> bytes:
-    """The object's protobuf message, without an envelope."""
+    """Returns the object's protobuf message, without an envelope."""
     message = stored.message
     if message is None:
         message = stored.message = encode_message(resource.schema_name, stored.obj)
@@ -382,9 +391,9 @@ def message_of(resource: Resource, stored: Stored) -> bytes:
 
 
 async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:
-    """Makes the protobuf messages of a long list in steps, so that other requests do not wait for all of them."""
-    for begin in range(0, len(items) - ENCODE_AT_ONCE, ENCODE_AT_ONCE):
-        for stored in items[begin : begin + ENCODE_AT_ONCE]:
+    """Encodes the protobuf messages of a long list in batches, yielding to other requests between them."""
+    for start in range(0, len(items) - ENCODE_BATCH_SIZE, ENCODE_BATCH_SIZE):
+        for stored in items[start : start + ENCODE_BATCH_SIZE]:
             message_of(resource, stored)
         await asyncio.sleep(0)
 
@@ -393,20 +402,20 @@ async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:
 
 
 def object_response(request: Request, obj: Object, status: int = 200) -> Response:
-    """An object that is not stored and has its own apiVersion and kind, such as a Status or a Scale. Raises NotAcceptable."""
+    """Responds with an unstored object that has its own apiVersion and kind, such as a Scale. Raises NotAcceptable."""
     media = negotiate(request.headers.get("accept", "")).media
     return Response(status, {"Content-Type": media}, encode_as(media, obj))
 
 
 def encode_as(media: str, obj: Object) -> bytes:
-    """An object that has its own apiVersion and kind. Raises KeyError if it has no protobuf message."""
+    """Encodes an object that has its own apiVersion and kind. Raises KeyError if it has no protobuf message."""
     if media == PROTOBUF:
         return encode_object(message_name(obj.get("apiVersion", "v1"), obj["kind"]), obj)
     return encode_yaml(obj) if media == YAML else encode(obj)
 
 
 def message_name(api_version: str, kind: str) -> str:
-    """The protobuf message of a type that is not a served resource, such as meta.v1.Status."""
+    """Returns the protobuf message of a type that is not a served resource, such as meta.v1.Status."""
     group, version = split_api_version(api_version)
     if has_message(f"meta.v1.{kind}") and group in ("", "meta.k8s.io"):
         return f"meta.v1.{kind}"
@@ -414,11 +423,11 @@ def message_name(api_version: str, kind: str) -> str:
 
 
 def decode_content(body: bytes, media_type: str = "") -> Any:
-    """A body as plain objects, as JSON decodes them. Raises ValueError for an unknown format, StatusError for bad YAML."""
+    """Decodes a body into JSON values. Raises ValueError for an unknown format, and StatusError for invalid YAML."""
     if body.startswith(MAGIC):
-        opened = open_envelope(body)
-        obj = decode_message(message_name(opened.api_version, opened.kind), opened.message)
-        return {"kind": opened.kind, "apiVersion": opened.api_version, **obj}
+        envelope = open_envelope(body)
+        obj = decode_message(message_name(envelope.api_version, envelope.kind), envelope.message)
+        return {"kind": envelope.kind, "apiVersion": envelope.api_version, **obj}
     if "yaml" in media_type and not body.startswith(b"{"):
         return decode_yaml(body).obj
     return orjson.loads(body)
@@ -428,7 +437,7 @@ def decode_content(body: bytes, media_type: str = "") -> Any:
 
 
 def error_response(error: Exception, accept: str = "") -> Response:
-    """The Status for an exception. This is the only place where exceptions become HTTP responses."""
+    """Returns the Status for an exception. This is the only place where exceptions become HTTP responses."""
     if isinstance(error, StatusError):
         return status_response(error, accept)
     if isinstance(error, TimeoutError):
@@ -461,11 +470,14 @@ def status_response(error: StatusError, accept: str = "") -> Response:
 _INTERACTIVE_CLIENTS = ("curl", "Wget", "Mozilla/5.0")
 _TRUE = ("1", "t", "T", "true", "TRUE", "True")
 MAX_INDENTED_BYTES = 2 * LONG_BYTES
-"""Larger ones are long lists, which are indented chunk by chunk, and documents that kube-apiserver does not indent, either."""
+"""The maximum size of a body that is indented as a whole.
+
+Larger ones are long lists, which are indented chunk by chunk, or documents that kube-apiserver does not indent either.
+"""
 
 
 def wants_indented(request: Request) -> bool:
-    """True for `?pretty=true`, and for curl, wget and browsers unless they send `?pretty=false`."""
+    """Returns true for `?pretty=true`, and for curl, wget and browsers unless they send `?pretty=false`."""
     pretty = request.query.get("pretty")
     if pretty:
         return pretty in _TRUE
@@ -477,7 +489,7 @@ def indent(body: bytes) -> bytes:
 
 
 def indented(response: Response) -> Response:
-    """The same response with indented JSON. Other formats, streams and large bodies stay as they are."""
+    """Returns the same response with indented JSON. Other formats, streams and large bodies stay as they are."""
     if response.stream is not None or response.headers.get("Content-Type") != JSON:
         return response
     body = response.whole_body
@@ -486,4 +498,4 @@ def indented(response: Response) -> Response:
     try:
         return response._replace(body=indent(body), rest=b"")
     except (orjson.JSONDecodeError, orjson.JSONEncodeError):
-        return response  # the body of another server that is not JSON, or has too many levels
+        return response  # a proxied body that is not JSON, or is nested too deeply

@@ -26,23 +26,23 @@ from apiserver.server.upstreams import Upstream, open_session, upgrade
 Headers = Sequence[tuple[str, str]]
 
 QUIET_S = 0.05
-"""When nothing more arrives for this time, the client has everything that there is so far."""
-WHOLE_BYTES = 1024 * 1024
-"""A response up to this length is buffered before it is sent."""
-_OF_THE_CONNECTION = frozenset((
+"""The idle time after which the client is considered to have caught up with the backend."""
+MAX_BUFFERED_BYTES = 1024 * 1024
+"""The maximum size of a response that is buffered before it is sent."""
+_HOP_BY_HOP_HEADERS = frozenset((
     "connection", "keep-alive", "proxy-authenticate", "proxy-authorization", "proxy-connection", "te", "trailer",
     "transfer-encoding", "upgrade", "content-length", "expect", "host",
 ))  # fmt: skip
 """Headers that are not forwarded: hop-by-hop headers (RFC 9110 7.6.1), and those that are regenerated."""
-_OF_THE_USER = ("authorization", "cookie", "impersonate-", "x-remote-")
+_CREDENTIAL_PREFIXES = ("authorization", "cookie", "impersonate-", "x-remote-")
 """Prefixes of credential headers, which are not forwarded either. Cookies are shared by all servers on localhost."""
 
 
 class ProxiedBody:
     """The body of another server's response, as a BodyStream.
 
-    `initial` sends what there is, as fast as the client reads. Later pieces are pushed to the outlet, so that a client that hangs
-    up or is too slow ends the stream without waiting for the next piece.
+    `initial` sends the available data, with backpressure. Later chunks are pushed to the outlet, so that a client that
+    disconnects or is too slow terminates the stream without waiting for the next chunk.
     """
 
     def __init__(self, session: aiohttp.ClientSession, response: aiohttp.ClientResponse) -> None:
@@ -52,7 +52,7 @@ class ProxiedBody:
         self._pump: asyncio.Task[None] | None = None
 
     async def _read(self, timeout_s: float | None = None) -> bytes | None:
-        """The next piece; b"" at the end, None if nothing arrived in time."""
+        """Reads the next chunk. Returns b"" at EOF, and None on timeout."""
         if self._next is None:
             self._next = asyncio.ensure_future(self._response.content.readany())
         await asyncio.wait({self._next}, timeout=timeout_s)
@@ -65,23 +65,23 @@ class ProxiedBody:
             return b""  # the connection broke
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
-        while piece := await self._read(QUIET_S):
-            yield EncodedLines(0, piece, 1)
+        while chunk := await self._read(QUIET_S):
+            yield EncodedLines(0, chunk, 1)
 
     def attach(self, outlet: Outlet) -> None:
         self._pump = asyncio.ensure_future(self._push(outlet))
 
     async def _push(self, outlet: Outlet) -> None:
-        while piece := await self._read():
-            if not outlet.deliver(EncodedLines(0, piece, 1)):
+        while chunk := await self._read():
+            if not outlet.deliver(EncodedLines(0, chunk, 1)):
                 outlet.abort()
                 return
         outlet.finish()
 
     async def read_all(self) -> AsyncIterator[bytes]:
-        """The whole body, piece by piece."""
-        while piece := await self._read():
-            yield piece
+        """Yields the whole body in chunks."""
+        while chunk := await self._read():
+            yield chunk
 
     def close(self) -> None:
         self._response.close()
@@ -104,26 +104,32 @@ async def forward(
 ) -> Response:
     """Sends a request to another server, and returns its response.
 
-    target: path and query for the other server, percent-encoded. headers: added to the client's.
+    `target` is the percent-encoded path and query for the backend. `headers` are added to the client's.
 
     If the server does not respond, the result is a 503 with Go's error message, as from kube-apiserver.
     """
-    dropped = _OF_THE_CONNECTION | {name.lower() for name, _ in headers}
-    kept = [each for each in request.headers.items() if each[0] not in dropped and not each[0].startswith(_OF_THE_USER)]
+    dropped = _HOP_BY_HOP_HEADERS | {name.lower() for name, _ in headers}
+    kept = [
+        each
+        for each in request.headers.items()
+        if each[0] not in dropped and not each[0].startswith(_CREDENTIAL_PREFIXES)
+    ]
     sent = [*kept, *headers]
     try:
         async with asyncio.timeout(REQUEST_TIMEOUT_S):
             if request.headers.get("upgrade"):
                 return await _upgrade(request, upstream, target, sent, tls)
-            return await _ask(request, upstream, target, sent, tls)
+            return await _send(request, upstream, target, sent, tls)
     except TimeoutError:
-        why = "context deadline exceeded"
+        reason = "context deadline exceeded"
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        why = str(error) or "EOF"
-    return text_response(f"error trying to reach service: {why}", 503)
+        reason = str(error) or "EOF"
+    return text_response(f"error trying to reach service: {reason}", 503)
 
 
-async def _ask(request: Request, upstream: Upstream, target: str, headers: Headers, tls: SSLContext | None) -> Response:
+async def _send(
+    request: Request, upstream: Upstream, target: str, headers: Headers, tls: SSLContext | None
+) -> Response:
     session = open_session(upstream, tls)
     body: ProxiedBody | None = None
     try:
@@ -131,10 +137,10 @@ async def _ask(request: Request, upstream: Upstream, target: str, headers: Heade
             request.method, URL(upstream.url + target, encoded=True), headers=headers, data=request.body or None,
             allow_redirects=False, skip_auto_headers=("accept", "accept-encoding", "content-type", "user-agent"),
         )  # fmt: skip
-        response_headers = _keep(response.headers.items())
-        has_none = request.method == "HEAD" or response.status in (204, 304)
-        length = 0 if has_none else response.content_length
-        if length is not None and length <= WHOLE_BYTES:
+        response_headers = _forwarded_headers(response.headers.items())
+        has_no_body = request.method == "HEAD" or response.status in (204, 304)
+        length = 0 if has_no_body else response.content_length
+        if length is not None and length <= MAX_BUFFERED_BYTES:
             return Response(response.status, response_headers, await response.read())
         body = ProxiedBody(session, response)
         return Response(response.status, response_headers, stream=body)
@@ -143,9 +149,9 @@ async def _ask(request: Request, upstream: Upstream, target: str, headers: Heade
             await session.close()
 
 
-def _keep(headers: Iterable[tuple[str, str]]) -> CIMultiDict[str]:
-    """The headers of a response that are passed on."""
-    return CIMultiDict(confine((name, value) for name, value in headers if name.lower() not in _OF_THE_CONNECTION))
+def _forwarded_headers(headers: Iterable[tuple[str, str]]) -> CIMultiDict[str]:
+    """Returns the response headers to forward."""
+    return CIMultiDict(confine((name, value) for name, value in headers if name.lower() not in _HOP_BY_HOP_HEADERS))
 
 
 # Upgraded connections -------------------------------------------------------------------------------------------------
@@ -156,7 +162,7 @@ async def _upgrade(
 ) -> Response:
     own = [("host", URL(upstream.url).authority), ("connection", "Upgrade"), ("upgrade", request.headers["upgrade"])]
     response = await upgrade(upstream, tls, request.method, target, [*own, *headers])
-    kept = _keep(response.headers.items())
+    kept = _forwarded_headers(response.headers.items())
     if response.streams is None:
         return Response(response.status, kept, response.body)
     kept.extend((("Connection", "Upgrade"), ("Upgrade", response.headers.get("Upgrade", request.headers["upgrade"]))))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
 from apiserver.objects.kinds import Resource
-from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, PART_HANDLERS, Handler, Handlers
+from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, SUBRESOURCE_HANDLERS, Handler, Handlers
 from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, RequestTarget
 
 PROXY = "proxy"
@@ -27,7 +27,7 @@ def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Ha
     Args:
         resource: The resource that the path names.
         request: The request.
-        handlers: The handlers of subresources that are not a part of their object, and of resources that are not stored.
+        handlers: The handlers of subresources that are not fields of their object, and of resources that are not stored.
 
     Raises:
         StatusError: NotFound, MethodNotAllowed, or BadRequest for a write to a custom resource that lacks the name.
@@ -43,7 +43,7 @@ def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Ha
         _check_builtin_path(resource, request)
     subresource = resource.find_subresource(info.subresource)
     if subresource is not None:
-        table, verbs = handlers.get(subresource.name, PART_HANDLERS), subresource.verbs
+        table, verbs = handlers.get(subresource.name, SUBRESOURCE_HANDLERS), subresource.verbs
     elif resource.is_virtual:
         table, verbs = handlers.get(resource.full_name) or handlers.get(resource.plural, {}), resource.verbs
     else:
@@ -54,7 +54,7 @@ def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Ha
 
 
 def _check_cluster_scope(request: Request) -> None:
-    """The path of a cluster-scoped resource has no namespace, unless the request is for that Namespace itself."""
+    """Raises NotFound if a cluster-scoped path has a namespace, unless the request is for that Namespace itself."""
     info = request.info
     if not info.namespace:
         return

@@ -4,7 +4,7 @@ Browsers see one origin: this server, or the `kubectl proxy` in front of it. The
 page from a pod could read the dashboard with its token, and send requests as the user.
 
     the response  its Content-Security-Policy gives it an opaque origin, without storage and service workers
-    its headers   only headers that affect this one response are forwarded: others affect the whole origin
+    its headers   only headers that affect this one response are forwarded: the rest affect the whole origin
     its requests  are rejected (access.py), except to the page's own backend. The page's URL contains a key for that,
                   …/pods/web/proxy/~KEY/index.html, to which browsers are redirected from …/pods/web/proxy/index.html
 """
@@ -26,12 +26,12 @@ _PER_RESPONSE_HEADERS = frozenset((
     "location", "pragma", "refresh", "retry-after", "server", "server-timing", "vary", "warning", "x-frame-options",
 ))  # fmt: skip
 _PER_RESPONSE_PREFIXES = ("content-", "x-", "grpc-", "sec-websocket-")
-"""Browsers give no other header with these prefixes a meaning for more than one response."""
+"""The prefixes of headers that browsers apply only to the response that carries them."""
 _SECRET = secrets.token_bytes(32)
 
 
 def confine(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
-    """The headers of another server's response that are passed on, and the sandbox. Some may come several times."""
+    """Returns the response headers to forward, plus the sandbox policy. Names may be repeated."""
     kept = [
         (name, value)
         for name, value in headers
@@ -41,9 +41,9 @@ def confine(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
 
 
 def key_of(info: RequestInfo) -> str:
-    """The first path segment after …/proxy/ in the requests of a page from that backend. It begins with "~"."""
-    place = "/".join((info.group, info.resource, info.namespace, info.name))
-    return f"~{hmac.digest(_SECRET, place.encode(), 'sha256').hex()[:32]}"
+    """Returns the first path segment after …/proxy/ in the requests of a page from that backend. It begins with "~"."""
+    backend = "/".join((info.group, info.resource, info.namespace, info.name))
+    return f"~{hmac.digest(_SECRET, backend.encode(), 'sha256').hex()[:32]}"
 
 
 def has_key(info: RequestInfo) -> bool:
@@ -52,18 +52,18 @@ def has_key(info: RequestInfo) -> bool:
     return hmac.compare_digest(info.extra[0].encode(), key_of(info).encode())
 
 
-def opens_page(headers: Mapping[str, str]) -> bool:
-    """Whether the request is a browser navigation, which shows the response as a page."""
+def is_navigation(headers: Mapping[str, str]) -> bool:
+    """Returns whether the request is a browser navigation, which shows the response as a page."""
     return headers.get("sec-fetch-mode") == "navigate"
 
 
 def without_origin(headers: Mapping[str, str]) -> dict[str, str]:
-    """The headers to forward for a request with a key. Servers in pods reject requests that seem cross-origin."""
+    """Returns the headers to forward for a request with a key. Servers in pods reject requests that seem cross-origin."""
     return {name: value for name, value in headers.items() if name != "origin" and not name.startswith("sec-fetch-")}
 
 
-def allow_page(headers: Mapping[str, str]) -> dict[str, str]:
-    """The CORS headers that let the sandboxed page read the response, or that pass its preflight request."""
+def cors_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """Returns the CORS headers that let the sandboxed page read the response, or that pass its preflight request."""
     allowed = {
         "Access-Control-Allow-Origin": "null",
         "Access-Control-Allow-Credentials": "true",

@@ -16,9 +16,9 @@ SWEEP_S = 1.0
 
 
 class TimeLimit:
-    """`with TimeLimit(seconds): …` raises TimeoutError if `expire` was called meanwhile. Short limits expire by themselves.
+    """A context manager that raises TimeoutError if `expire` is called while it is active.
 
-    expires_s: the deadline, on the clock of the event loop.
+    `expires_s` is the deadline, on the clock of the event loop. Short timeouts have their own timer.
     """
 
     __slots__ = ("expires_s", "_task", "_timer", "_is_expired")
@@ -38,10 +38,10 @@ class TimeLimit:
     def __enter__(self) -> None:
         pass
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        if self._is_expired and kind is asyncio.CancelledError:
+        if self._is_expired and error_type is asyncio.CancelledError:
             assert self._task is not None
             self._task.uncancel()
             raise TimeoutError

@@ -1,6 +1,8 @@
 """Encodes watch events in the negotiated format: JSON lines or protobuf frames.
 
 A renderer takes the objects that the watch cache holds. Watches whose renderers have the same key share the encoded events.
+
+Upstream: the watch encoder in apiserver/pkg/endpoints/handlers/response.go.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ INITIAL_EVENTS_END = "k8s.io/initial-events-end"
 
 
 def build_renderer(resource: Resource, format: ResponseFormat, include: str, clock: Clock) -> Render:
-    """Returns the function that encodes events in this format. include: the query parameter includeObject, for Tables."""
+    """Returns the function that encodes events in this format. `include` is the includeObject of a Table."""
     render: Render
     if format.form == TABLE:
         render = _TableRenderer(resource, format, include, clock)
@@ -34,7 +36,7 @@ def build_renderer(resource: Resource, format: ResponseFormat, include: str, clo
 
 
 class _ProtobufRenderer:
-    """Whole objects in protobuf."""
+    """Renders whole objects in protobuf."""
 
     key: Hashable = "protobuf"
 
@@ -47,7 +49,7 @@ class _ProtobufRenderer:
 
 
 class _TableRenderer:
-    """Tables of one row. Only the first event of a watch has `columnDefinitions`."""
+    """Renders Tables of one row. Only the first event of a watch has `columnDefinitions`."""
 
     def __init__(self, resource: Resource, format: ResponseFormat, include: str, clock: Clock) -> None:
         self.key: Hashable = (format.form, format.media, include)
@@ -67,7 +69,7 @@ class _TableRenderer:
 
 
 class _MetadataRenderer:
-    """The metadata of objects (PartialObjectMetadata)."""
+    """Renders the metadata of objects (PartialObjectMetadata)."""
 
     def __init__(self, format: ResponseFormat) -> None:
         self.key: Hashable = (format.form, format.media)
@@ -78,7 +80,7 @@ class _MetadataRenderer:
 
 
 class _VersionRenderer:
-    """Objects that are stored in another version than the client asked for."""
+    """Converts objects from the storage version to the requested version, and renders them."""
 
     def __init__(self, resource: Resource, render: Render) -> None:
         self.key: Hashable = (resource, render.key)
@@ -96,12 +98,12 @@ def _encode_event(type: str, obj: Object, media: str) -> bytes:
 
 
 def encode_error(error: StatusError, format: ResponseFormat) -> bytes:
-    """An ERROR event."""
+    """Encodes an ERROR event."""
     return _encode_event("ERROR", error.to_status(), format.media)
 
 
 def encode_bookmark(resource: Resource, revision: int, format: ResponseFormat, *, ends_initial_events: bool) -> bytes:
-    """A BOOKMARK event: the kind and the resourceVersion. ends_initial_events: sets INITIAL_EVENTS_END."""
+    """Encodes a BOOKMARK event with the kind and resourceVersion. `ends_initial_events` sets INITIAL_EVENTS_END."""
     metadata: Object = {"resourceVersion": str(revision), "creationTimestamp": None}
     if ends_initial_events:
         metadata["annotations"] = {INITIAL_EVENTS_END: "true"}

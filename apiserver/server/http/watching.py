@@ -4,7 +4,7 @@
     resourceVersion N               changes after N
     sendInitialEvents=true          ADDED for every object, a BOOKMARK that ends them, then changes
 
-The objects are read at one revision, and the changes follow it: none is missed, and none comes twice. With sendInitialEvents the
+The objects are read at one revision, and the changes follow it: none is missed or duplicated. With sendInitialEvents the
 watch waits for a revision that the store has not reached, as in kube-apiserver. An error after the headers were sent is an ERROR
 event.
 
@@ -26,7 +26,7 @@ from random import Random
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.media import OBJECT, ResponseFormat, watch_content_type
-from apiserver.server.http.query import SelectionPredicate, asked_revision, parse_bool, parse_number
+from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
 from apiserver.server.http.responses import BodyStream, Outlet, Response
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
 from apiserver.server.registry import Registry
@@ -46,29 +46,30 @@ from apiserver.server.storage import (
 MIN_TIMEOUT_S, MAX_TIMEOUT_S = 1800, 86_400
 BOOKMARK_S = 60.0
 LAST_BOOKMARK_S = 2.0
-"""The last bookmark comes this long before the end, so that the client's next watch begins there."""
+"""The time between the last bookmark and the timeout. The client's next watch resumes from that bookmark."""
 INITIAL_LINES, INITIAL_BYTES = 100, 1024 * 1024
-"""The number of initial events in one chunk."""
-MAX_WAITING_BYTES, MAX_WAITING_EVENTS = 16 * 1024 * 1024, 20_000
-"""The maximum number of lines, or shared events, queued for an in-process caller. Beyond it, the watch is closed."""
+"""The maximum number and size of the initial events in one chunk."""
+MAX_QUEUED_BYTES, MAX_QUEUED_EVENTS = 16 * 1024 * 1024, 20_000
+"""The maximum bytes, or shared events, queued for an in-process caller. Beyond it, the watch is closed."""
 _random = Random()
 
 
 @dataclass(eq=False)
 class WatchBodyStream:
-    """A BodyStream, see responses.py.
+    """The BodyStream of a watch (see responses.py).
 
-    cache            the objects and changes of the resource
-    resource         in the version that the client gets
-    selection        which objects the client gets
-    format           the format of the response
-    render           encodes the events in it
-    revision         changes after it are sent
-    page             the objects to send first, or None
-    awaits           the revision that the store must reach before the objects are read, or 0
-    ends_initial     whether a bookmark follows the objects
-    wants_bookmarks  whether the client gets bookmarks between the events
-    timeout_s        when the watch ends
+    Attributes:
+        cache: The watch cache of the resource.
+        resource: The resource, in the requested version.
+        selection: The predicate that selects objects.
+        format: The format of the response.
+        render: The encoder of events in that format.
+        revision: The revision after which changes are sent.
+        page: The objects to send first, or None.
+        awaits: The revision that the store must reach before the objects are read, or 0.
+        ends_initial: Whether a bookmark follows the initial objects.
+        wants_bookmarks: Whether the client receives bookmarks between the events.
+        timeout_s: The timeout of the watch, in seconds.
     """
 
     cache: WatchCache
@@ -86,15 +87,15 @@ class WatchBodyStream:
     _subscriber: Subscriber | None = field(default=None, init=False)
     _outlet: Outlet | None = field(default=None, init=False)
     _timer: asyncio.TimerHandle | None = field(default=None, init=False)
-    _is_over: bool = field(default=False, init=False)
+    _is_closed: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
-        self._ends_s = asyncio.get_running_loop().time() + self.timeout_s
+        self._deadline_s = asyncio.get_running_loop().time() + self.timeout_s
         if not self.awaits:
             self._subscribe()
 
     def _subscribe(self) -> None:
-        """Raises Expired."""
+        """Subscribes to the watch cache. Raises Expired."""
         if self.page is not None:
             self.revision = self.page.revision
         self._subscriber = self.cache.subscribe(
@@ -107,44 +108,47 @@ class WatchBodyStream:
         )
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
-        """The objects that exist; or an ERROR event, if the watch cannot begin, and nothing after it."""
+        """Yields the existing objects, or only an ERROR event if the watch cannot start."""
         try:
             if self.awaits:
                 loop = asyncio.get_running_loop()
-                if not await self.cache.store_watch.reach(self.awaits, max(self._ends_s - loop.time(), 0)):
+                if not await self.cache.store_watch.reach(self.awaits, max(self._deadline_s - loop.time(), 0)):
                     return
                 self.page = await self.cache.read_page(self.selection.key[0], self.selection.accepts, PageRequest(0))
                 self._subscribe()
         except StatusError as error:
-            self._is_over = True
+            self._is_closed = True
             yield EncodedLines(0, encode_error(error, self.format), 1)
             return
         page, self.page = self.page, None
         if page is not None:
-            for piece in self._pieces(page):
-                yield piece
+            for chunk in self._initial_chunks(page):
+                yield chunk
         if self.ends_initial:
             line = encode_bookmark(self.resource, self.revision, self.format, ends_initial_events=True)
             yield EncodedLines(self.revision, line, 1)
 
-    def _pieces(self, page: Page) -> Iterator[EncodedLines]:
-        """Encoded once for all watches that begin at the same state, as those of all informers do after a restart."""
+    def _initial_chunks(self, page: Page) -> Iterator[EncodedLines]:
+        """Yields the initial events in chunks, which are cached for watches that start at the same state.
+
+        The watches of all informers do so after a restart.
+        """
         items = page.items
         render = self.render
         shared = page.shared
-        begin = 0
-        while begin < len(items):
-            found = None if shared is None else shared.find((render.key, begin))
+        start = 0
+        while start < len(items):
+            found = None if shared is None else shared.find((render.key, start))
             if found is not None:
-                data, begin = found
+                data, start = found
                 yield EncodedLines(page.revision, data, 1)
                 continue
-            end = min(end_of_chunk(items, begin, INITIAL_BYTES), begin + INITIAL_LINES)
-            pieces = [render(ADDED, items[at], not at) for at in range(begin, end)]
-            lines = join_lines(page.revision, pieces)
+            end = min(end_of_chunk(items, start, INITIAL_BYTES), start + INITIAL_LINES)
+            events = [render(ADDED, items[index], not index) for index in range(start, end)]
+            lines = join_lines(page.revision, events)
             if shared is not None and not lines.shared:
-                shared.keep((render.key, begin), lines.data, end)
-            begin = end
+                shared.keep((render.key, start), lines.data, end)
+            start = end
             yield lines
 
     def attach(self, outlet: Outlet) -> None:
@@ -152,7 +156,7 @@ class WatchBodyStream:
 
         Another call redirects further events to another outlet.
         """
-        if self._subscriber is None or self._is_over:
+        if self._subscriber is None or self._is_closed:
             outlet.finish()
             return
         if self._outlet is None:
@@ -162,9 +166,9 @@ class WatchBodyStream:
 
     def _finish(self, error: StatusError | None) -> None:
         outlet = self._outlet
-        if outlet is None or self._is_over:
+        if outlet is None or self._is_closed:
             return
-        self._end()
+        self._mark_closed()
         if error is not None:
             outlet.deliver(EncodedLines(0, encode_error(error, self.format), 1))
             outlet.finish()
@@ -173,22 +177,22 @@ class WatchBodyStream:
         else:
             outlet.finish()
 
-    # ---- bookmarks and the end ----
+    # ---- bookmarks and timeout ----
 
     def _set_timer(self) -> None:
         loop = asyncio.get_running_loop()
         now_s = loop.time()
-        next_s = self._ends_s
+        next_s = self._deadline_s
         if self.wants_bookmarks:
-            last_s = self._ends_s - LAST_BOOKMARK_S
-            next_s = min(now_s + BOOKMARK_S, last_s) if last_s > now_s else self._ends_s
+            last_s = self._deadline_s - LAST_BOOKMARK_S
+            next_s = min(now_s + BOOKMARK_S, last_s) if last_s > now_s else self._deadline_s
         self._timer = loop.call_at(next_s, self._tick)
 
     def _tick(self) -> None:
         outlet = self._outlet
-        if outlet is None or self._is_over:
+        if outlet is None or self._is_closed:
             return
-        if asyncio.get_running_loop().time() >= self._ends_s - 0.001:
+        if asyncio.get_running_loop().time() >= self._deadline_s - 0.001:
             self.close()
             outlet.finish()
             return
@@ -202,15 +206,15 @@ class WatchBodyStream:
             return
         self._set_timer()
 
-    def _end(self) -> None:
-        self._is_over = True
+    def _mark_closed(self) -> None:
+        self._is_closed = True
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     def close(self) -> None:
-        """Ends the watch at once. Idempotent."""
-        self._end()
+        """Terminates the watch immediately. It is idempotent."""
+        self._mark_closed()
         if self._subscriber is not None:
             self.cache.unsubscribe(self._subscriber)
 
@@ -219,9 +223,7 @@ class WatchBodyStream:
 
 
 async def read_stream(stream: BodyStream) -> AsyncIterator[EncodedLines]:
-    """Yields everything that a connection would send. Raises ServerUnreachableError where the connection would be
-    dropped.
-    """
+    """Yields everything that a connection would send. Raises ServerUnreachableError if it would be dropped."""
     try:
         async for lines in stream.initial():
             yield lines
@@ -232,43 +234,43 @@ async def read_stream(stream: BodyStream) -> AsyncIterator[EncodedLines]:
 
 
 async def read_changes(stream: BodyStream) -> AsyncGenerator[EncodedLines, None]:
-    """Everything after `initial`. Raises ServerUnreachableError as `read_stream` does."""
+    """Yields the changes after `initial`. Raises ServerUnreachableError as `read_stream` does."""
     queue = _Queue()
     stream.attach(queue)
-    while waiting := await queue.get():
-        if any(lines.shared for lines in waiting):
-            for lines in waiting:
+    while queued := await queue.get():
+        if any(lines.shared for lines in queued):
+            for lines in queued:
                 yield lines
         else:
-            yield EncodedLines(waiting[-1].revision, b"".join([lines.data for lines in waiting]), len(waiting))
+            yield EncodedLines(queued[-1].revision, b"".join([lines.data for lines in queued]), len(queued))
 
 
 class _Queue:
     """The Outlet of a caller in the same process, which iterates over the watch."""
 
     def __init__(self) -> None:
-        self._is_cut = False
-        self._waiting: list[EncodedLines] = []
+        self._is_aborted = False
+        self._queued: list[EncodedLines] = []
         self._bytes = 0
         self._events = 0
-        self._is_over = False
+        self._is_closed = False
         self._has_changed = asyncio.Event()
 
     def deliver(self, lines: EncodedLines) -> bool:
         self._bytes += len(lines.data)
         self._events += len(lines.shared)
-        if self._bytes > MAX_WAITING_BYTES or self._events > MAX_WAITING_EVENTS:
+        if self._bytes > MAX_QUEUED_BYTES or self._events > MAX_QUEUED_EVENTS:
             return False
-        self._waiting.append(lines)
+        self._queued.append(lines)
         self._has_changed.set()
         return True
 
     def finish(self) -> None:
-        self._is_over = True
+        self._is_closed = True
         self._has_changed.set()
 
     def abort(self) -> None:
-        self._is_cut = True
+        self._is_aborted = True
         self.finish()
 
     async def get(self) -> list[EncodedLines]:
@@ -276,20 +278,20 @@ class _Queue:
 
         Raises ServerUnreachableError after an `abort`.
         """
-        while not self._waiting:
-            if self._is_cut:
+        while not self._queued:
+            if self._is_aborted:
                 raise ServerUnreachableError("the connection was cut in the middle of the response")
-            if self._is_over:
+            if self._is_closed:
                 return []
             self._has_changed.clear()
             await self._has_changed.wait()
-        waiting, self._waiting = self._waiting, []
+        queued, self._queued = self._queued, []
         self._bytes = self._events = 0
-        return waiting
+        return queued
 
 
 def _timeout_s(query: Mapping[str, str]) -> float:
-    """The watch timeout in seconds. The default is jittered, so that clients do not all reconnect at the same time."""
+    """Returns the watch timeout in seconds. The default is jittered, so that clients do not all reconnect at the same time."""
     timeout_s = parse_number(query, "timeoutSeconds")
     if timeout_s == 0:
         return MIN_TIMEOUT_S * (1 + _random.random())
@@ -310,7 +312,7 @@ async def open_watch(
     Raises an error for an invalid request. A compacted revision instead becomes an ERROR event, with status 200.
     """
     cache = await registry.cache(resource)
-    revision = asked_revision(query)
+    revision = requested_revision(query)
     timeout_s = _timeout_s(query)
     wants_bookmarks = parse_bool(query, "allowWatchBookmarks")
     wants_initial = parse_bool(query, "sendInitialEvents")

@@ -17,7 +17,7 @@ from apiserver.objects.meta import (
     sorted_json,
 )
 from apiserver.server.admission import WriteOptions
-from apiserver.server.registry.metadata import check_names, forget_revision, writer_of
+from apiserver.server.registry.metadata import check_names, clear_revision, writer_of
 from apiserver.server.registry.registry import MAX_CONFLICTS, Registry
 from apiserver.server.registry.writes import Write
 from apiserver.server.storage import Stored
@@ -36,9 +36,9 @@ async def apply_object(
     force: bool = False,
     subresource: str = "",
 ) -> tuple[Stored, bool]:
-    """Returns the object and whether it was created.
+    """Applies a configuration. Returns the object and whether it was created.
 
-    Raises Conflict for fields of other managers, NotFound for a subresource of a missing object, BadRequest.
+    Raises Conflict for fields of other managers, NotFound for a subresource of a missing object, or BadRequest.
     """
     check_configuration(config, resource.api_version, resource.kind)
     now = format_time(registry.clock.now_s())
@@ -53,8 +53,10 @@ async def apply_object(
         decode_object(decoded, resource.schema, resource.version, resource.kind, field_validation="Ignore")
         metadata = obj["metadata"] = decoded.get("metadata") or {}
         if not live and metadata.get("uid"):
-            why = f"uid mismatch: the provided object specified uid {metadata['uid']}, and no existing object was found"
-            raise conflict(resource.group, resource.plural, name, why)
+            message = (
+                f"uid mismatch: the provided object specified uid {metadata['uid']}, and no existing object was found"
+            )
+            raise conflict(resource.group, resource.plural, name, message)
         check_names(resource, metadata, namespace, name)
         if entries:
             metadata["managedFields"] = entries
@@ -69,11 +71,11 @@ async def apply_object(
             return await registry.update(write), False
         except StatusError as error:
             details = error.details or {}
-            is_ours = details.get("name") == name and details.get("kind") == resource.plural
-            if error.reason != "NotFound" or not is_ours or subresource:
+            is_same_object = details.get("name") == name and details.get("kind") == resource.plural
+            if error.reason != "NotFound" or not is_same_object or subresource:
                 raise
         obj = change({})
-        forget_revision(obj)
+        clear_revision(obj)
         try:
             return await registry.create(resource, namespace, obj, options), True
         except StatusError as error:
@@ -84,10 +86,10 @@ async def apply_object(
 
 def check_configuration(config: Object, api_version: str, kind: str) -> None:
     """Raises BadRequest for a configuration of another kind."""
-    said, said_kind = config.get("apiVersion"), config.get("kind")
-    if said != api_version or said_kind != kind:
-        group, _, version = str(said or "").rpartition("/")
-        raise bad_request(f"invalid object type: {group}/{version}, Kind={said_kind or ''}")
+    actual_api_version, actual_kind = config.get("apiVersion"), config.get("kind")
+    if actual_api_version != api_version or actual_kind != kind:
+        group, _, version = str(actual_api_version or "").rpartition("/")
+        raise bad_request(f"invalid object type: {group}/{version}, Kind={actual_kind or ''}")
     if not isinstance(config.get("metadata") or {}, dict):
         raise bad_request("metadata of the patch must be a map")
 

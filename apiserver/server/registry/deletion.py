@@ -7,7 +7,7 @@
 
 A second delete may shorten a grace period, never lengthen it.
 
-Source of the rules: apiserver registry/generic/registry/store.go and registry/rest/delete.go.
+Upstream: apiserver/pkg/registry/generic/registry/store.go and apiserver/pkg/registry/rest/delete.go.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MARK = "mark"
 REMOVE = "remove"
 MARK_FIRST = "mark-first"
 MAX_GRACE_S = 1 << 32
-"""Longer grace periods are shortened to this, because their end would be no valid date."""
+"""The cap on grace periods. A longer one would result in an invalid deletionTimestamp."""
 
 
 def parse_delete_options(body: Object) -> DeleteOptions:
@@ -36,8 +36,8 @@ def parse_delete_options(body: Object) -> DeleteOptions:
     propagation = body.get("propagationPolicy") or ""
     causes = []
     if orphan is not None and propagation:
-        text = "orphanDependents and deletionPropagation cannot be both set"
-        causes.append(invalid_value("propagationPolicy", propagation, text))
+        message = "orphanDependents and deletionPropagation cannot be both set"
+        causes.append(invalid_value("propagationPolicy", propagation, message))
     if propagation and propagation not in PROPAGATIONS:
         causes.append(not_supported("propagationPolicy", propagation, (*PROPAGATIONS, "nil")))
     if dry_run and any(each != "All" for each in dry_run):
@@ -64,24 +64,26 @@ def delete_warnings(resource: Resource, options: DeleteOptions) -> list[str]:
 def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions) -> None:
     """Raises Conflict if the object does not have the uid and resourceVersion that the request requires."""
     metadata = obj["metadata"]
-    for said, known, what, perhaps in (
+    for expected, current_value, field, likely_cause in (
         (options.uid, metadata.get("uid", ""), "UID", "deleted and then recreated"),
         (options.resource_version, metadata["resourceVersion"], "ResourceVersion", "modified"),
     ):
-        if not said or said == known:
+        if not expected or expected == current_value:
             continue
         if resource.has_spec_finalizers:  # Kubernetes has another message for namespaces
-            why = f"Precondition failed: {what} in precondition: {said}, {what} in object meta: {known}"
-            raise conflict(resource.group, resource.plural, metadata["name"], why)
-        why = (
-            f"the {what} in the precondition ({said}) does not match the {what} in record ({known}). "
-            f"The object might have been {perhaps}"
+            message = (
+                f"Precondition failed: {field} in precondition: {expected}, {field} in object meta: {current_value}"
+            )
+            raise conflict(resource.group, resource.plural, metadata["name"], message)
+        message = (
+            f"the {field} in the precondition ({expected}) does not match the {field} in record ({current_value}). "
+            f"The object might have been {likely_cause}"
         )
-        raise conflict(resource.group, resource.kind, metadata["name"], why)
+        raise conflict(resource.group, resource.kind, metadata["name"], message)
 
 
 def is_gone(resource: Resource, obj: Object) -> bool:
-    """Whether an object is being deleted and has no finalizers or grace period left. Then the update removes it."""
+    """Returns whether an object is being deleted and has no finalizers or grace period left. Then the update removes it."""
     metadata = obj["metadata"]
     if not metadata.get("deletionTimestamp"):
         return False
@@ -94,14 +96,14 @@ def _has_spec_finalizers(resource: Resource, obj: Object) -> bool:
 
 
 def copy(obj: Object) -> Object:
-    """A copy for `plan`, which shares with the object what a deletion does not change in place."""
+    """Returns a shallow copy for `plan`, which shares the fields that a deletion does not mutate."""
     metadata = {**obj["metadata"]}
     if "finalizers" in metadata:
         metadata["finalizers"] = [*metadata["finalizers"]]
-    made = {**obj, "metadata": metadata}
+    result = {**obj, "metadata": metadata}
     if "status" in obj:
-        made["status"] = {**obj["status"]}
-    return made
+        result["status"] = {**obj["status"]}
+    return result
 
 
 def plan(resource: Resource, obj: Object, options: DeleteOptions, now_s: float) -> str:
@@ -116,10 +118,10 @@ def plan(resource: Resource, obj: Object, options: DeleteOptions, now_s: float) 
         return KEEP
     grace_s: int | None = None
     if resource.grace_s is not None:
-        wait = _mark_graceful(obj, resource.grace_s, options, now_s)
-        if wait == KEEP:
+        action = _mark_graceful(obj, resource.grace_s, options, now_s)
+        if action == KEEP:
             return KEEP
-        if wait == MARK:
+        if action == MARK:
             grace_s = metadata["deletionGracePeriodSeconds"]
     _set_finalizers(resource, metadata, options)
     if not metadata.get("deletionTimestamp"):
@@ -137,20 +139,20 @@ def _mark_graceful(
 ) -> str:
     """Returns MARK after setting or shortening the grace period, KEEP if it is already shorter, REMOVE if it is over."""
     metadata = obj["metadata"]
-    asked = options.grace_period_s
-    if asked is not None and asked < 0:
-        asked = 1
+    requested = options.grace_period_s
+    if requested is not None and requested < 0:
+        requested = 1
     if metadata.get("deletionTimestamp"):
         current = metadata.get("deletionGracePeriodSeconds") or 0
         if not current:
             return REMOVE
-        if asked is None or asked >= current:
+        if requested is None or requested >= current:
             return KEEP
-        ends_s = parse_time(metadata["deletionTimestamp"]) - current + asked
-        metadata["deletionTimestamp"] = format_time(ends_s)
-        metadata["deletionGracePeriodSeconds"] = asked
+        deadline_s = parse_time(metadata["deletionTimestamp"]) - current + requested
+        metadata["deletionTimestamp"] = format_time(deadline_s)
+        metadata["deletionGracePeriodSeconds"] = requested
         return MARK
-    grace = min(grace_s(obj, asked), MAX_GRACE_S)
+    grace = min(grace_s(obj, requested), MAX_GRACE_S)
     metadata["deletionTimestamp"] = format_time(now_s + grace)
     metadata["deletionGracePeriodSeconds"] = grace
     if metadata.get("generation"):
@@ -169,23 +171,23 @@ def _mark_held(obj: Object, now_s: float) -> None:
 
 
 def _set_finalizers(resource: Resource, metadata: Object, options: DeleteOptions) -> None:
-    """Sets the finalizer that tells the garbage collector to delete the dependents first, or to orphan them (or neither)."""
+    """Sets the finalizer that makes the garbage collector delete the dependents first, or orphan them, or neither."""
     if not resource.is_garbage_collected:
         return
-    known = metadata.get("finalizers") or []
+    existing = metadata.get("finalizers") or []
     policy = options.propagation
     if policy:
         orphans, foreground = policy == "Orphan", policy == "Foreground"
     else:
-        mine = [name for name in known if name in (ORPHAN, FOREGROUND)]
-        foreground = mine[:1] == [FOREGROUND]
-        orphans = mine[:1] == [ORPHAN] or (not mine and resource.orphans_dependents)
-    finalizers = [name for name in known if name not in (FOREGROUND, ORPHAN)]
+        gc_finalizers = [name for name in existing if name in (ORPHAN, FOREGROUND)]
+        foreground = gc_finalizers[:1] == [FOREGROUND]
+        orphans = gc_finalizers[:1] == [ORPHAN] or (not gc_finalizers and resource.orphans_dependents)
+    finalizers = [name for name in existing if name not in (FOREGROUND, ORPHAN)]
     if orphans:
         finalizers.append(ORPHAN)
     if foreground:
         finalizers.append(FOREGROUND)
-    if set(finalizers) == set(known):
+    if set(finalizers) == set(existing):
         return
     if finalizers:
         metadata["finalizers"] = finalizers

@@ -16,22 +16,22 @@ from kvcluster.errors import KvClusterError
 log = logging.getLogger(__name__)
 
 CHECK_S = 30.0
-DELETED_AT_ONCE = 100
+DELETE_BATCH_SIZE = 100
 """Number of deletions in a transaction; etcd allows 128."""
 
 
 async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
-    """Keeps nine tenths of the limit, so that not every check has something to delete."""
+    """Deletes the oldest objects above the limit, down to 90% of it, so that most checks have nothing to delete."""
     for resource, cache in registry.caches():
         if resource.lifetime_s and len(cache) > limit:
             items = sorted(cache.page().items, key=attrgetter("revision"))
             keys = [stored.key for stored in items[: len(items) - limit * 9 // 10]]
-            for begin in range(0, len(keys), DELETED_AT_ONCE):
-                await kv.txn([], [DeleteOp(key) for key in keys[begin : begin + DELETED_AT_ONCE]])
+            for start in range(0, len(keys), DELETE_BATCH_SIZE):
+                await kv.txn([], [DeleteOp(key) for key in keys[start : start + DELETE_BATCH_SIZE]])
 
 
-async def limit_regularly(registry: Registry, kv: Client, limit: int) -> None:
-    """Runs until it is cancelled. If the store cannot be reached, it tries again."""
+async def limit_periodically(registry: Registry, kv: Client, limit: int) -> None:
+    """Enforces the limit periodically until cancelled. Retries if the store is unreachable."""
     while True:
         await asyncio.sleep(CHECK_S)
         try:

@@ -11,8 +11,8 @@ from apiserver.server.storage import read_with_retries
 from kvcluster.client import Client
 from kvcluster.timing.clock import Clock
 
-SHARED_S = 60
-"""Objects with the same lifetime share a lease if they are written within this time, as in Kubernetes."""
+LEASE_REUSE_S = 60
+"""The time for which a lease is reused for objects with the same TTL, as in Kubernetes."""
 
 
 class Leases:
@@ -26,7 +26,7 @@ class Leases:
         self._granting = asyncio.Lock()
 
     async def get(self, lifetime_s: int) -> int:
-        """The lease for an object that is written now. lifetime_s: as its kind declares."""
+        """Returns the lease for an object that is written now. `lifetime_s` is the TTL of its kind."""
         lifetime_s = self._lifetime_s or lifetime_s
         id = self._find(lifetime_s)
         if not id:
@@ -35,15 +35,15 @@ class Leases:
                 if not id:
                     now_s = self._clock.monotonic_s()
                     # A retry may grant a second lease. The one without objects just expires.
-                    id = (await read_with_retries(lambda: self._kv.grant(lifetime_s + SHARED_S))).id
+                    id = (await read_with_retries(lambda: self._kv.grant(lifetime_s + LEASE_REUSE_S))).id
                     self._newest[lifetime_s] = (id, now_s)
         return id
 
     def _find(self, lifetime_s: int) -> int:
-        """The newest lease, 0 if there is none or it is too old."""
+        """Returns the newest lease, 0 if there is none or it is too old."""
         id, granted_s = self._newest.get(lifetime_s, (0, 0.0))
-        return id if self._clock.monotonic_s() - granted_s <= SHARED_S else 0
+        return id if self._clock.monotonic_s() - granted_s <= LEASE_REUSE_S else 0
 
     def clear(self) -> None:
-        """Forgets the leases after the store was restored to another state."""
+        """Clears the cached leases after the store was restored to another state."""
         self._newest.clear()

@@ -3,7 +3,7 @@
 Field managers are recorded in the requested version, before admission and the hooks of the kind change the object. A write to
 the object does not change the owners in its status, and a write to /status changes only those.
 
-Source of the rules: apiserver registry/rest (meta.go, create.go, update.go) and endpoints/handlers/fieldmanager.
+Upstream: apiserver/pkg/registry/rest (meta.go, create.go, update.go) and apimachinery/pkg/util/managedfields.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ _NOTHING: FieldNode = {}
 _STATUS: FieldNode = {"f:status": {}}
 
 
-MAX_PLACES = 100_000
-"""Maximum number of places whose objects are counted; after that, all counts start again at 0."""
+MAX_KEYS = 100_000
+"""The maximum number of keys whose objects are counted. Beyond it, all counts are reset."""
 
 
 class Identities:
     """Generates uids and names of objects, at random or reproducibly from a seed.
 
-    With a seed, they depend only on the seed, on the object's place (resource, namespace, name or generateName) and on the number
+    With a seed, they depend only on the seed, on the object's key (resource, namespace, name or generateName) and on the number
     of objects created there before. So they are the same in every run, even if concurrent requests arrive in another order.
     """
 
@@ -55,10 +55,10 @@ class Identities:
         self._created: Counter[str] = Counter()
 
     def uid(self, resource: Resource, namespace: str, name: str) -> str:
-        """A random UUID as a string. It avoids the `uuid` module, which takes as long as encoding a pod."""
+        """Returns a random UUID as a string. It avoids the `uuid` module, which takes as long as encoding a pod."""
         bits = self._random_for(f"{resource.storage_prefix}{namespace}/{name}").getrandbits(128)
-        text = f"{bits & ~(0xF000 << 64 | 0xC000 << 48) | 0x4000 << 64 | 0x8000 << 48:032x}"
-        return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+        digits = f"{bits & ~(0xF000 << 64 | 0xC000 << 48) | 0x4000 << 64 | 0x8000 << 48:032x}"
+        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
     def name(self, resource: Resource, namespace: str, base: str) -> str:
         """Generates a name from `base`, the object's generateName."""
@@ -68,13 +68,13 @@ class Identities:
         """Restarts the sequence of UIDs and names, after the store was restored to another state."""
         self._created.clear()
 
-    def _random_for(self, place: str) -> Random:
+    def _random_for(self, key: str) -> Random:
         if self._seed is None:
             return self._random
-        if len(self._created) >= MAX_PLACES:
+        if len(self._created) >= MAX_KEYS:
             self._created.clear()
-        self._created[place] += 1
-        return Random(f"{self._seed} {place} {self._created[place]}")
+        self._created[key] += 1
+        return Random(f"{self._seed} {key} {self._created[key]}")
 
 
 def fill_new(resource: Resource, obj: Object, namespace: str, uid: str, now: str) -> None:
@@ -100,11 +100,11 @@ def check_namespace(metadata: Object, namespace: str) -> None:
 
 def check_names(resource: Resource, metadata: Object, namespace: str, name: str) -> None:
     """Raises BadRequest if an object does not have the name and the namespace of the URL."""
-    said = metadata.get("name")
-    if not said:
+    sent_name = metadata.get("name")
+    if not sent_name:
         raise bad_request(f"the name of the object ({name} based on URL) was undeterminable: name must be provided")
-    if said != name:
-        raise bad_request(f"the name of the object ({said}) does not match the name on the URL ({name})")
+    if sent_name != name:
+        raise bad_request(f"the name of the object ({sent_name}) does not match the name on the URL ({name})")
     if resource.namespaced:
         check_namespace(metadata, namespace)
 
@@ -117,84 +117,91 @@ def check_new_revision(metadata: Object) -> None:
 
 
 def sent_revision(metadata: Object) -> int:
-    """The resourceVersion that a client sent with an update; 0 if there is none. Raises BadRequest if it is not a number."""
+    """Returns the resourceVersion that a client sent with an update; 0 if there is none.
+
+    Raises BadRequest if it is not a number.
+    """
     try:
         return parse_revision(metadata.get("resourceVersion") or "")
     except ValueError as error:
         raise bad_request(str(error)) from None
 
 
-def forget_revision(obj: Object) -> None:
+def clear_revision(obj: Object) -> None:
     """Clears the resourceVersion of an update that creates its object. Raises BadRequest if it is not a number."""
     sent_revision(obj["metadata"])
     obj["metadata"].pop("resourceVersion", None)
 
 
 def check_identity(resource: Resource, obj: Object, old: Object, *, is_replaced: bool = False) -> None:
-    """Compares the uid and the resourceVersion that a client sent with those of the stored object. is_replaced: see Write.
+    """Compares the UID and resourceVersion that a client sent with those of the stored object.
 
-    A resourceVersion of 0 is none. Raises Conflict where they differ, Invalid for a missing resourceVersion where one is needed
-    and for a patch of the uid, BadRequest for a resourceVersion that is not a number.
+    A resourceVersion of 0 counts as absent. `is_replaced` is as in Write.
+
+    Raises Conflict if they differ, Invalid if a required resourceVersion is missing or a patch changes the UID, and
+    BadRequest for a resourceVersion that is not a number.
     """
-    metadata, known = obj["metadata"], old["metadata"]
+    metadata, old_metadata = obj["metadata"], old["metadata"]
     uid = metadata.get("uid")
-    if is_replaced and uid and uid != known.get("uid"):
-        key = "/".join(filter(None, (resource.storage_prefix, known.get("namespace"), known["name"])))
-        why = (
+    if is_replaced and uid and uid != old_metadata.get("uid"):
+        key = "/".join(filter(None, (resource.storage_prefix, old_metadata.get("namespace"), old_metadata["name"])))
+        message = (
             f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
-            f"Precondition failed: UID in precondition: {uid}, UID in object meta: {known.get('uid')}"
+            f"Precondition failed: UID in precondition: {uid}, UID in object meta: {old_metadata.get('uid')}"
         )
-        raise conflict(resource.group, resource.plural, known["name"], why)
-    if metadata.get("resourceVersion") != known["resourceVersion"]:
+        raise conflict(resource.group, resource.plural, old_metadata["name"], message)
+    if metadata.get("resourceVersion") != old_metadata["resourceVersion"]:
         version = sent_revision(metadata)
         if not version and not resource.unconditional_update:
             cause = invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
-            raise invalid(resource.group, resource.plural, known["name"], [cause])
-        if version and version != int(known["resourceVersion"]):
-            raise conflict(resource.group, resource.plural, known["name"])
-    if uid and uid != known.get("uid"):
-        raise invalid(resource.group, resource.kind, known["name"], [immutable("metadata.uid", uid)])
+            raise invalid(resource.group, resource.plural, old_metadata["name"], [cause])
+        if version and version != int(old_metadata["resourceVersion"]):
+            raise conflict(resource.group, resource.plural, old_metadata["name"])
+    if uid and uid != old_metadata.get("uid"):
+        raise invalid(resource.group, resource.kind, old_metadata["name"], [immutable("metadata.uid", uid)])
 
 
 def restore(obj: Object, old: Object) -> None:
     """Restores the metadata that clients may not change. Validation rejects a new deletionTimestamp or grace period."""
-    metadata, known = obj["metadata"], old["metadata"]
+    metadata, old_metadata = obj["metadata"], old["metadata"]
     metadata.pop("selfLink", None)
-    restore_fields(metadata, known, *_KEPT_BY_UPDATE)
-    if "deletionTimestamp" in known:
-        metadata["deletionTimestamp"] = known["deletionTimestamp"]
-    if "deletionGracePeriodSeconds" in known:
-        metadata.setdefault("deletionGracePeriodSeconds", known["deletionGracePeriodSeconds"])
+    restore_fields(metadata, old_metadata, *_KEPT_BY_UPDATE)
+    if "deletionTimestamp" in old_metadata:
+        metadata["deletionTimestamp"] = old_metadata["deletionTimestamp"]
+    if "deletionGracePeriodSeconds" in old_metadata:
+        metadata.setdefault("deletionGracePeriodSeconds", old_metadata["deletionGracePeriodSeconds"])
 
 
 # Field managers -------------------------------------------------------------------------------------------------------
 
 
 def writer_of(resource: Resource, subresource: str, options: WriteOptions, now: str) -> WriteContext:
-    """The Writer for a request, which says who changes which fields. resource: in the requested version."""
+    """Returns the field manager's WriteContext for a request. `resource` is in the requested version."""
     reset, only = _NOTHING, _NOTHING
-    part = resource.rules.subresource_strategies.get(subresource) if subresource else None
+    strategy = resource.rules.subresource_strategies.get(subresource) if subresource else None
     if subresource == "status":
         reset = resource.status_reset_fields
-    elif part is not None and part.fields is not None:
-        only = part.fields
+    elif strategy is not None and strategy.fields is not None:
+        only = strategy.fields
     elif resource.has_status:
         reset = _STATUS
     return WriteContext(options.manager, resource.api_version, subresource, now, reset, only)
 
 
 def track_create(resource: Resource, obj: Object, options: WriteOptions, now: str) -> None:
-    """Sets the managedFields of a new object. obj: in the version of `resource.rules`. resource: in the requested version.
+    """Sets the managedFields of a new object.
+
+    `obj` is in the version of `resource.rules`, and `resource` is in the requested version.
 
     Objects with a TTL (events) have none, because managedFields would be nearly half of their size.
     """
     obj["metadata"].pop("managedFields", None)
     if resource.lifetime_s:
         return
-    seen = resource.from_hub(deep_copy(obj)) if resource.follows_hub else obj
+    view = resource.from_hub(deep_copy(obj)) if resource.follows_hub else obj
     if resource.has_status:
-        seen = {key: value for key, value in seen.items() if key != "status"}
-    entries = create_entries(resource.shape, seen, WriteContext(options.manager, resource.api_version, "", now))
+        view = {key: value for key, value in view.items() if key != "status"}
+    entries = create_entries(resource.shape, view, WriteContext(options.manager, resource.api_version, "", now))
     if entries:
         obj["metadata"]["managedFields"] = entries
 
@@ -218,7 +225,7 @@ def track_update(
 
 
 def is_unchanged(obj: Object, old: Object) -> bool:
-    """Whether a write would change nothing but the times in managedFields. Such a write is not stored."""
+    """Returns whether a write would change nothing but the times in managedFields. Such a write is not stored."""
     if obj == old:
         return sorted_json(obj) == sorted_json(old)  # because in Python, True == 1
     if not has_same_content(obj, old) or not has_same_metadata(obj, old):
@@ -227,7 +234,7 @@ def is_unchanged(obj: Object, old: Object) -> bool:
 
 
 def has_same_content(obj: Object, old: Object) -> bool:
-    """Whether both objects are equal, apart from their metadata."""
+    """Returns whether both objects are equal, apart from their metadata."""
     if obj.keys() != old.keys():
         return False
     for key, value in obj.items():  # noqa: SIM110 - called several times for each write
@@ -237,5 +244,5 @@ def has_same_content(obj: Object, old: Object) -> bool:
 
 
 def has_same_metadata(obj: Object, old: Object) -> bool:
-    """Whether the objects have equal metadata, apart from managedFields."""
+    """Returns whether the objects have equal metadata, apart from managedFields."""
     return {**obj["metadata"], "managedFields": None} == {**old["metadata"], "managedFields": None}

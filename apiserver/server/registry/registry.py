@@ -142,7 +142,7 @@ class Registry(ServedResources):
         self._chain.clear()
 
     def has_steps(self, operation: str, resource: Resource) -> bool:
-        """Whether admission plugins, webhooks or policies are called for these requests."""
+        """Returns whether admission plugins, webhooks or policies are called for these requests."""
         return any(self._chain[operation, resource, ""])
 
     def serve(self, catalog: Catalog) -> list[WatchCache]:
@@ -536,7 +536,7 @@ def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Obje
 
 
 def _causes_of_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
-    """The field errors of an updated object. `is_checked` is as in Stored."""
+    """Returns the field errors of an updated object. `is_checked` is as in Stored."""
     resource = write.resource.rules
     causes = _validate_update(write, old, is_checked, obj)
     if causes and not resource.is_custom:

@@ -2,6 +2,8 @@
 
 If a client requests another version than the stored one (a view, see kinds/resource.py), objects are converted after they are
 read. `serve` replaces the catalog of resources when custom resources change.
+
+Upstream: apiserver/pkg/registry/generic/registry/storage_factory.go.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ class ServedResources:
         self._caches: dict[str, WatchCache] = {}
         self._is_stopped = False
         self.call_webhook: Call | None = None
-        """Calls conversion webhooks."""
+        """The function that calls conversion webhooks."""
         self.catalog = catalog
         """The resources that are served now. `serve` may replace it between two requests."""
         self.serve(catalog)
@@ -63,18 +65,18 @@ class ServedResources:
                 self._stores[prefix] = ObjectStore(self._kv, prefix, self._to_json, self.writers.record)
             elif self._stored[prefix] is not resource and prefix in self._caches:
                 self._caches[prefix].renew()
-        gone = [prefix for prefix in self._stores if prefix not in stored]
-        for prefix in gone:
+        removed = [prefix for prefix in self._stores if prefix not in stored]
+        for prefix in removed:
             del self._stores[prefix]
         self._stored = stored
         self._by_name = {resource.full_name: resource for resource in stored.values()}
-        return [self._caches.pop(prefix) for prefix in gone if prefix in self._caches]
+        return [self._caches.pop(prefix) for prefix in removed if prefix in self._caches]
 
     def _to_json(self, value: bytes) -> bytes | None:
         return convert_stored(self.catalog, value)
 
     async def stop(self) -> None:
-        """Ends every watch. After that, none can be started."""
+        """Terminates all watches. Afterwards, none can be started."""
         self._is_stopped = True
         for cache in self._caches.values():
             await cache.stop()
@@ -82,14 +84,14 @@ class ServedResources:
         clear_interned()
 
     def store(self, resource: Resource) -> ObjectStore:
-        """Raises NotFound if the catalog no longer has the resource."""
+        """Returns the store of a resource. Raises NotFound if the catalog no longer has it."""
         store = self._stores.get(resource.storage_prefix)
         if store is None:
             raise no_such_resource()
         return store
 
     async def cache(self, resource: Resource) -> WatchCache:
-        """The watch cache of a resource, started. Raises ServiceUnavailable after `stop`."""
+        """Returns the watch cache of a resource, started. Raises ServiceUnavailable after `stop`."""
         if self._is_stopped:
             raise service_unavailable("the server is shutting down")
         cache = self._caches.get(resource.storage_prefix)
@@ -103,30 +105,33 @@ class ServedResources:
         return cache
 
     def caches(self) -> list[tuple[Resource, WatchCache]]:
-        """The watch caches that exist: each is created when it is first needed."""
+        """Returns the watch caches that exist: each is created when it is first needed."""
         return [(self._stored[prefix], cache) for prefix, cache in self._caches.items()]
 
-    def forget_changes(self, revision: int) -> None:
+    def evict_changes(self, revision: int) -> None:
         """Frees memory: drops encoded lists, and the changes up to this revision. No watch can start before it any more."""
         for cache in self._caches.values():
-            cache.forget_changes(revision)
+            cache.evict_changes(revision)
 
     # ---- reading ----
 
     async def get(self, resource: Resource, namespace: str, name: str, revision: int | None = None) -> Stored:
-        """An object. revision: None = the newest state, 0 = any, otherwise not older than this. Raises NotFound, 504."""
+        """Returns an object. Raises NotFound or 504.
+
+        `revision` is None for the newest state, 0 for any state, or the minimum revision.
+        """
         stored = await (await self.cache(resource)).read(namespace, name, revision)
         if stored is None:
             raise not_found(resource.group, resource.plural, name)
         return stored if resource.hub is None else await self.view(resource, stored)
 
     def find_newest(self, resource: Resource, namespace: str, name: str) -> Stored | None:
-        """Like `get`, without waiting. None: there is no such object, or `get` has to wait for it."""
+        """Returns the newest state of an object from the cache, or None if it is missing or `get` would have to wait."""
         cache = None if resource.hub is not None else self._caches.get(resource.storage_prefix)
         return None if cache is None else cache.find_newest(namespace, name)
 
     def peek(self, resource: Resource, namespace: str, name: str) -> Object | None:
-        """An object if it is in memory in this version, perhaps in an older state. It is read-only."""
+        """Returns an object if it is in memory in this version, perhaps in an older state. It is read-only."""
         cache = None if resource.hub is not None else self._caches.get(resource.storage_prefix)
         stored = None if cache is None else cache.find(namespace, name)
         return None if stored is None else stored.obj
@@ -140,10 +145,10 @@ class ServedResources:
         accepts: Callable[[Stored], bool] | None = None,
         accepts_view: Callable[[Stored], bool] | None = None,
     ) -> Page:
-        """A page of objects. Raises 410, 504.
+        """Returns a page of objects. Raises 410 or 504.
 
-        accepts: a selector, which gets objects in the storage version. accepts_view: one that gets them in that of the resource,
-        and makes pages shorter.
+        The predicate `accepts` receives objects in the storage version. `accepts_view` receives them in the requested
+        version, after pagination, so pages may be shorter.
         """
         page = await (await self.cache(resource)).read_page(namespace, accepts, request)
         if resource.hub is None:
@@ -154,11 +159,11 @@ class ServedResources:
         return page._replace(items=[each for each in items if accepts_view(each)], remaining=None, shared=None)
 
     async def view(self, resource: Resource, stored: Stored) -> Stored:
-        """A stored object in the version of the resource. Raises the errors of a conversion webhook."""
+        """Converts a stored object to the version of the resource. Raises the errors of a conversion webhook."""
         return stored if resource.hub is None else (await self.views(resource, [stored]))[0]
 
     async def views(self, resource: Resource, items: Sequence[Stored]) -> StoredObjects:
-        """Stored objects in the version of the resource. Raises the errors of a conversion webhook."""
+        """Converts stored objects to the version of the resource. Raises the errors of a conversion webhook."""
         if resource.conversion is not None:
             await self._convert_stored(resource, resource.conversion, items)
         return [as_served(resource, stored) for stored in items]
@@ -185,7 +190,7 @@ class ServedResources:
         return resource.to_hub(obj)
 
     async def find_known(self, resource_name: str, namespace: str, name: str) -> Object | None:
-        """An object, perhaps without managedFields, or None. resource_name: see Resource.full_name."""
+        """Returns an object, possibly without managedFields, or None. `resource_name` is a `Resource.full_name`."""
         resource = self._by_name.get(resource_name)
         if resource is None:
             return None
@@ -196,16 +201,16 @@ class ServedResources:
         return None if stored is None else stored.content
 
     async def list_known(self, resource_name: str, namespace: str = "") -> Objects:
-        """All objects of a resource, or those of a namespace, from the watch cache, which may be slightly behind the store."""
+        """Returns the objects of a resource or of one namespace from the watch cache, which may be slightly stale."""
         resource = self._by_name.get(resource_name)
         return [] if resource is None else (await self.cache(resource)).objects(namespace)
 
     def find_kind(self, api_version: str, kind: str) -> Resource | None:
-        """The resource of a kind, or None if it is not served."""
+        """Returns the resource of a kind, or None if it is not served."""
         return self.catalog.find_kind(*split_api_version(api_version), kind)
 
     def versions_of(self, resource: Resource) -> Sequence[Resource]:
-        """The resource in every served version."""
+        """Returns the resource in every served version."""
         stored = resource.stored
         found = self._versions.get(stored)
         if found is None:
@@ -224,15 +229,15 @@ class ServedResources:
         return new.from_hub(old.to_hub(deep_copy(obj)))
 
     async def list_newest(self, resource_name: str, namespace: str) -> Objects:
-        """The objects of a namespace, as new as in the store."""
+        """Returns the objects of a namespace, with a consistent read."""
         return [one.obj for one in (await self.list(self._by_name[resource_name], namespace)).items]
 
     # ---- changes of the store ----
 
     async def relist(self) -> None:
-        """Clears all watch caches after the store was restored to another state. All watches end with 410.
+        """Clears all watch caches after the store was restored to another state. All watches terminate with 410.
 
-        Returns when the watched resources are listed again. The others are listed when they are needed.
+        Returns when the watched resources are relisted. The rest are listed on demand.
         """
         self.writers.clear()
         clear_interned()
@@ -252,7 +257,7 @@ class ServedResources:
 
 
 def as_served(resource: Resource, stored: Stored) -> Stored:
-    """A stored object in the version of the resource."""
+    """Returns a stored object in the version of the resource."""
     if resource.hub is None or stored.origin is not None:
         return stored
     return stored.view(resource, resource.from_hub)

@@ -3,6 +3,8 @@
 An object in protobuf is converted to JSON, in the version that this server stores, and gets the defaults that are newer than the
 object. The store keeps the old bytes until the next write. Encrypted objects cannot be read, nor those in a version that is no
 longer served; clients do not see them.
+
+Upstream: apimachinery/pkg/runtime/serializer/protobuf.
 """
 
 from __future__ import annotations
@@ -17,21 +19,21 @@ from kvcluster.client import Client, prefix_end
 ENCRYPTED = b"k8s:enc:"
 """The prefix of values that kube-apiserver has encrypted (--encryption-provider-config)."""
 INTERNAL_KINDS = ("RangeAllocation",)
-"""Kinds that kube-apiserver stores for itself, and serves to nobody."""
+"""The kinds that kube-apiserver stores for itself, and does not serve."""
 PREFIX = b"/registry/"
 PAGE_KEYS = 1000
 
 
 def convert_stored(catalog: Catalog, value: bytes) -> bytes | None:
-    """The JSON of a stored object. None if it cannot be read."""
+    """Converts a stored object to JSON. Returns None if it cannot be read."""
     if value.startswith(b"{"):
         return value
     try:
-        opened = open_envelope(value)
-        resource = catalog.find_kind(*split_api_version(opened.api_version), opened.kind)
+        envelope = open_envelope(value)
+        resource = catalog.find_kind(*split_api_version(envelope.api_version), envelope.kind)
         if resource is None:
             return None
-        obj = decode_message(resource.schema_name, opened.message)
+        obj = decode_message(resource.schema_name, envelope.message)
     except (ProtobufError, StatusError):
         return None
     obj = {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": {}, **obj}
@@ -42,21 +44,21 @@ def convert_stored(catalog: Catalog, value: bytes) -> bytes | None:
 
 
 async def find_unreadable(store: Client, catalog: Catalog) -> dict[str, str]:
-    """The keys of objects that clients do not see, without "/registry/", and for each the reason."""
+    """Returns the keys of objects that clients do not see, without "/registry/", and for each the reason."""
     found: dict[str, str] = {}
-    begin, end = PREFIX, prefix_end(PREFIX)
+    start, end = PREFIX, prefix_end(PREFIX)
     while True:
-        page = await store.range(begin, end, limit=PAGE_KEYS)
+        page = await store.range(start, end, limit=PAGE_KEYS)
         for kv in page.kvs:
             if reason := _find_reason(catalog, kv.value):
                 found[kv.key.removeprefix(PREFIX).decode(errors="replace")] = reason
         if not page.more:
             return found
-        begin = page.kvs[-1].key + b"\0"
+        start = page.kvs[-1].key + b"\0"
 
 
 def _find_reason(catalog: Catalog, value: bytes) -> str:
-    """Why an object cannot be read; "" for others."""
+    """Returns the reason why an object cannot be read, or "" if it can."""
     if value.startswith(ENCRYPTED):
         return "encrypted"
     if not value.startswith(MAGIC):

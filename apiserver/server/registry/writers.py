@@ -15,7 +15,7 @@ from typing import NamedTuple
 from kvcluster.timing.clock import Clock
 
 MAX_KEPT = 20_000
-"""Number of writes that are remembered at least, if there are so many; at most twice as many."""
+"""The size of one generation of recorded writes. The current and the previous generation are kept."""
 MAX_WRITERS = 1000
 
 
@@ -54,24 +54,26 @@ class Writers:
         self._older: dict[int, tuple[float, WriteAuthor]] = {}
 
     def record(self, revision: int) -> None:
-        """Called after each write."""
+        """Records the author and time of a write."""
         if len(self._newer) >= MAX_KEPT:
             self._older, self._newer = self._newer, {}
         self._newer[revision] = self._clock.now_s(), _writer.get()
 
     def find(self, revision: int) -> tuple[float, WriteAuthor] | None:
-        """(seconds since the epoch, author) of a write; None if another client of the store made it, or if it is too old."""
+        """Returns the time (seconds since the epoch) and author of a write; None if it is external or too old."""
         return self._newer.get(revision) or self._older.get(revision)
 
     @property
     def first(self) -> int:
-        """The first revision that is remembered; 0 if there is none."""
+        """The oldest recorded revision; 0 if there is none."""
         return next(iter(self._older or self._newer), 0)
 
     def after(self, revision: int) -> Iterator[tuple[int, tuple[float, WriteAuthor]]]:
-        """The writes after a revision, with their revisions."""
-        return (write for part in (self._older, self._newer) for write in part.items() if write[0] > revision)
+        """Returns the writes after a revision, with their revisions."""
+        return (
+            write for generation in (self._older, self._newer) for write in generation.items() if write[0] > revision
+        )
 
     def clear(self) -> None:
-        """Forgets all writes, because the store may use their revisions again."""
+        """Clears all records, because the store may reuse their revisions."""
         self._newer, self._older = {}, {}

@@ -1,4 +1,7 @@
-"""Write: the description of one update, which the registry applies and retries on a conflict."""
+"""Write: the description of one update, which the registry applies and retries on a conflict.
+
+Upstream: UpdatedObjectInfo in apiserver/pkg/registry/rest.
+"""
 
 from __future__ import annotations
 
@@ -10,25 +13,26 @@ from apiserver.objects.meta import Object, deep_copy
 from apiserver.server.admission import WriteOptions
 
 Change = Callable[[Object], Object]
-"""Returns the changed object. May not change its argument, but the result may share unchanged fields with it, also those of its
-metadata, spec and status. May raise StatusError.
+"""A function that returns the changed object, or raises StatusError.
 
-It is called in a thread if the object is large.
+It must not mutate its argument, but the result may share unchanged fields with it, also those of its metadata, spec and
+status. It is called in a thread if the object is large.
 """
 
 
 class Write(NamedTuple):
     """An update of one object.
 
-    resource           in the requested version, in which `change` gets and returns the object
-    namespace          "" if the resource has none
-    name               of the object
-    change             called again, with the newest object, if another write came first
-    subresource        such as "status"; "" for the object itself
-    options            who writes, and how
-    is_replaced        the client has sent the whole object (PUT), whose uid says which object it means
-    is_internal        the server's own change: it may change any field, and leaves generation and managedFields as they are.
-                       Of what it changes, only metadata and status are validated
+    Attributes:
+        resource: The resource in the requested version, in which `change` receives and returns the object.
+        namespace: The namespace, or "" for a cluster-scoped resource.
+        name: The name of the object.
+        change: The function that changes the object. It is called again with the newest object on a conflict.
+        subresource: A name such as "status", or "" for the object itself.
+        options: The user and the options of the request.
+        is_replaced: Whether the client has sent the whole object (PUT), whose UID is then a precondition.
+        is_internal: Whether this is the server's own change. It may change any field, and leaves generation and
+            managedFields as they are. Only metadata and status are validated.
     """
 
     resource: Resource
@@ -41,24 +45,24 @@ class Write(NamedTuple):
     is_internal: bool = False
 
 
-def own(part: Object, old: Object, levels: int = 2) -> None:
-    """Copies what a changed object, or a part of it, shares with the old one, so that it can be changed in place.
+def own(subtree: Object, old: Object, levels: int = 2) -> None:
+    """Copies the fields that a changed object or subtree shares with the old one, so that it can be mutated.
 
-    managedFields stay shared: they are a third of a pod, and nobody changes them in place.
+    managedFields stay shared: they are a third of a pod, and are never mutated.
     """
-    for name, value in part.items():
+    for name, value in subtree.items():
         if type(value) is not dict and type(value) is not list:
             continue
         before = old.get(name)
         if value is before:
             if name != "managedFields":
-                part[name] = deep_copy(value)
+                subtree[name] = deep_copy(value)
         elif levels > 1 and type(value) is dict and type(before) is dict:
             own(value, before, levels - 1)
 
 
 def edited(edit: Callable[[Object], object]) -> Change:
-    """Makes a `Change` of a function that changes an object in place."""
+    """Wraps a function that mutates an object as a `Change`."""
 
     def change(old: Object) -> Object:
         obj = {**old, "metadata": dict(old["metadata"])}

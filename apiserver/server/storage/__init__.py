@@ -12,7 +12,7 @@ compaction       compacts the store's history
 Upstream: apiserver/pkg/storage.
 """
 
-from apiserver.server.storage.compaction import compact_regularly
+from apiserver.server.storage.compaction import compact_periodically
 from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.object_store import (
     UNCERTAIN_ERRORS,

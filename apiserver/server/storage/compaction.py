@@ -1,4 +1,4 @@
-"""Compacts the store's history regularly, up to the revision of one interval ago, as kube-apiserver does.
+"""Compacts the store's history periodically, up to the revision of one interval ago, as kube-apiserver does.
 
 So the history has all changes of the last interval, and at most those of two. An interval ends early when the store has grown by
 MAX_GROWTH_BYTES, which limits the memory for the history of a busy cluster.
@@ -24,7 +24,7 @@ KEY = b"compact_rev_key"
 MAX_GROWTH_BYTES = 256 * 1024 * 1024
 """Size of the changes after which the history is compacted before an interval is over."""
 CHECKS = 20
-"""How often the size of the store is read in an interval."""
+"""The number of times that the size of the store is read per interval."""
 
 
 async def compact_once(kv: Client, version: int, revision: int) -> tuple[int, int]:
@@ -41,20 +41,20 @@ async def compact_once(kv: Client, version: int, revision: int) -> tuple[int, in
     return version + 1, response.revision
 
 
-async def compact_regularly(
+async def compact_periodically(
     kv: Client,
     interval_s: float,
-    forget: Callable[[int], object],
+    on_compact: Callable[[int], object],
     sleep: Callable[[float], Awaitable[object]] = asyncio.sleep,
 ) -> None:
-    """Runs until it is cancelled. If the store cannot be reached, it tries again after an interval.
+    """Compacts periodically until cancelled. If the store is unreachable, retries after an interval.
 
-    forget: called with the revision up to which changes are no longer needed.
+    `on_compact` is called with the revision up to which changes are no longer needed.
     """
     version = revision = 0
     while True:
-        await _pass_interval(kv, interval_s, sleep)
-        forget(revision)
+        await _wait_interval(kv, interval_s, sleep)
+        on_compact(revision)
         return_free_memory()  # also that of long responses; the store returns its own when it has freed the history
         try:
             version, revision = await compact_once(kv, version, revision)
@@ -62,15 +62,15 @@ async def compact_regularly(
             log.warning("compaction: %s", error)
 
 
-async def _pass_interval(kv: Client, interval_s: float, sleep: Callable[[float], Awaitable[object]]) -> None:
-    """Returns after an interval, or as soon as the store has grown too much."""
+async def _wait_interval(kv: Client, interval_s: float, sleep: Callable[[float], Awaitable[object]]) -> None:
+    """Sleeps for one interval, or until the store has grown too much."""
     smallest_bytes = 0
     for _ in range(CHECKS):
         await sleep(interval_s / CHECKS)
         try:
             size_bytes = (await kv.status()).db_size_bytes
         except (KvClusterError, OSError, TimeoutError):
-            continue  # the compaction will say that the store cannot be reached
+            continue  # the compaction will report that the store is unreachable
         smallest_bytes = min(smallest_bytes or size_bytes, size_bytes)
         if size_bytes - smallest_bytes > MAX_GROWTH_BYTES:
             return

@@ -44,9 +44,9 @@ from kvcluster.timing.clock import backoff_s
 T = TypeVar("T")
 
 PAGE_KEYS = 1000
-"""Keys read at a time for a page with a selector, so that a short page does not read a long list to its end."""
+"""The batch size for reading a page with a selector, so that a short page does not read a whole long list."""
 RETRY_FOR_S = 15.0
-"""Long enough for three leader elections with etcd's default timeouts. A request times out after a minute."""
+"""The retry deadline: three leader elections with etcd's default timeouts. A request times out after a minute."""
 MIN_BACKOFF_S, MAX_BACKOFF_S = 0.02, 0.5
 
 UNCERTAIN_ERRORS = (
@@ -71,10 +71,14 @@ class Replacement(NamedTuple):
 
 
 class ObjectStore:
-    """The objects of one resource. Raises 410 Expired for a compacted revision, 504 for a future one.
+    """The objects of one resource. Reads raise 410 Expired for a compacted revision, and 504 for a future one.
 
-    to_json: converts a stored value that is not JSON, such as one that kube-apiserver has written. Returns None for one that
-    cannot be read; there is then no object for clients. on_write: called with the revision of each write.
+    Args:
+        kv: The client of the store.
+        prefix: The key prefix of the resource.
+        to_json: Converts a stored value that is not JSON, such as one that kube-apiserver has written. It returns None
+            for an unreadable value, which is then hidden from clients.
+        on_write: A callback that receives the revision of each write.
     """
 
     def __init__(
@@ -93,24 +97,24 @@ class ObjectStore:
         return f"{self.prefix}{namespace}/{name}".encode() if namespace else f"{self.prefix}{name}".encode()
 
     def key_prefix(self, namespace: str = "") -> bytes:
-        """The prefix of the keys of a namespace, or of all keys."""
+        """Returns the prefix of the keys of a namespace, or of all keys."""
         return f"{self.prefix}{namespace}/".encode() if namespace else self.prefix.encode()
 
     async def find(self, namespace: str, name: str) -> Stored | None:
-        """The newest state of an object, or None."""
+        """Returns the newest state of an object, or None."""
         key = self.key(namespace, name)
         found = await read_with_retries(lambda: self.kv.get(key))
         return None if found.kv is None else self.read(found.kv)
 
     def read(self, kv: KeyValue) -> Stored | None:
-        """The object in a key, or None if its value cannot be read."""
+        """Returns the object in a key, or None if its value cannot be read."""
         value = kv.value if kv.value.startswith(b"{") else self._to_json(kv.value)
         return None if value is None else Stored(kv.key, value, kv.mod_revision)
 
     async def create(
         self, namespace: str, name: str, value: bytes, *, lease: int = 0, also: Sequence[Replacement] = ()
     ) -> Stored | None:
-        """Returns None if the key exists, or one of the other objects has changed."""
+        """Creates an object. Returns None if the key exists, or an object in `also` has changed."""
         key = self.key(namespace, name)
         result = await put_if_unchanged(self.kv, key, value, mod_revision=0, lease=lease, also=also)
         return Stored(key, value, self._written(result)) if result.succeeded else None
@@ -118,12 +122,12 @@ class ObjectStore:
     async def replace(
         self, old: Stored, value: bytes, *, lease: int = 0, also: Sequence[Replacement] = ()
     ) -> Stored | None:
-        """Returns None if the object has changed since `old`, or one of the others has changed."""
+        """Replaces an object. Returns None if it has changed since `old`, or an object in `also` has changed."""
         result = await put_if_unchanged(self.kv, old.key, value, mod_revision=old.revision, lease=lease, also=also)
         return Stored(old.key, value, self._written(result)) if result.succeeded else None
 
     async def remove(self, old: Stored) -> Stored | None:
-        """Returns the last state, with the revision of the deletion, or None if the object has changed since `old`."""
+        """Deletes an object. Returns its last state at the deletion's revision, or None if it has changed since `old`."""
         result = await delete_if_unchanged(self.kv, old.key, mod_revision=old.revision)
         return old.at(self._written(result)) if result.succeeded else None
 
@@ -132,24 +136,24 @@ class ObjectStore:
         return result.revision
 
     async def revision(self) -> int:
-        """The store's newest revision."""
+        """Returns the store's newest revision."""
         return (await read_with_retries(lambda: self.kv.get(self.prefix.encode()))).revision
 
     async def list_all(self, step: int) -> tuple[list[Stored], int]:
-        """All objects as of one revision, and that revision. step: keys read at a time. Raises CompactedError."""
-        begin, end = self.key_prefix(), prefix_end(self.key_prefix())
+        """Returns all objects at one revision, and that revision. Reads `step` keys at a time. Raises CompactedError."""
+        range_start, end = self.key_prefix(), prefix_end(self.key_prefix())
         items: list[Stored] = []
         revision = 0
         while True:
-            result = await self._range(begin, end, revision, step)
+            result = await self._range(range_start, end, revision, step)
             revision = revision or result.revision
             items += [stored for kv in result.kvs if (stored := self.read(kv)) is not None]
             if not result.more:
                 return items, revision
-            begin = result.kvs[-1].key + b"\x00"
+            range_start = result.kvs[-1].key + b"\x00"
 
-    async def _range(self, begin: bytes, end: bytes, revision: int, limit: int) -> RangeResult:
-        return await read_with_retries(lambda: self.kv.range(begin, end, revision=revision, limit=limit))
+    async def _range(self, range_start: bytes, end: bytes, revision: int, limit: int) -> RangeResult:
+        return await read_with_retries(lambda: self.kv.range(range_start, end, revision=revision, limit=limit))
 
     async def list(
         self,
@@ -161,20 +165,26 @@ class ObjectStore:
         accepts: Callable[[Stored], bool] | None = None,
         known: Callable[[KeyValue], Stored | None] | None = None,
     ) -> Page:
-        """A page of objects. revision: 0 = the newest; position: where the page begins; accepts: a selector.
+        """Returns a page of objects.
 
-        known: returns the object if this version of it is in memory, which saves decoding it again.
+        Args:
+            namespace: The namespace, or "" for all.
+            revision: The revision to read, or 0 for the newest.
+            limit: The page size, or 0 for no limit.
+            position: The start of the page.
+            accepts: A predicate that selects objects.
+            known: Returns the object if this version of it is cached, which saves decoding it.
         """
         prefix = self.key_prefix(namespace)
-        begin, end = prefix, prefix_end(prefix)
+        range_start, end = prefix, prefix_end(prefix)
         if position is not None:
-            begin = prefix + position.start.encode()
+            range_start = prefix + position.start.encode()
             revision = max(position.revision, 0)
         items: list[Stored] = []
         while True:
             step = (limit if accepts is None else PAGE_KEYS) if limit else 0
             try:
-                result = await self._range(begin, end, revision, step)
+                result = await self._range(range_start, end, revision, step)
             except CompactedError as error:
                 raise _expired(position) from error
             except FutureRevisionError as error:
@@ -182,18 +192,18 @@ class ObjectStore:
             revision = revision or result.revision
             for number, kv in enumerate(result.kvs, 1):
                 stored = (known(kv) if known is not None else None) or self.read(kv)
-                begin = kv.key + b"\x00"
+                range_start = kv.key + b"\x00"
                 if stored is None:
                     continue
                 if accepts is None or accepts(stored):
                     items.append(stored)
                 if limit and len(items) == limit:
-                    left = result.count - number
-                    if not left:
+                    remaining_count = result.count - number
+                    if not remaining_count:
                         return Page(items, revision)
-                    start = begin[len(prefix) :].decode()
+                    start = range_start[len(prefix) :].decode()
                     token = encode_continue(ListPosition(revision, start))
-                    return Page(items, revision, token, left if accepts is None else None)
+                    return Page(items, revision, token, remaining_count if accepts is None else None)
             if not result.more:
                 return Page(items, revision)
 
@@ -228,14 +238,14 @@ def put_if_unchanged(
 async def _put_all(kv: Client, replacements: Sequence[Replacement], lease: int) -> PutIfResult:
     """Writes all keys in one transaction. `lease` applies to the first key."""
     conditions = [Compare(one.key, "mod", "==", one.revision) for one in replacements]
-    first, *others = replacements
-    puts = [PutOp(first.key, first.value, lease), *(PutOp(one.key, one.value) for one in others)]
+    first, *remaining = replacements
+    puts = [PutOp(first.key, first.value, lease), *(PutOp(one.key, one.value) for one in remaining)]
     done = await kv.txn(conditions, puts)
     return PutIfResult(done.succeeded, done.revision)
 
 
 def delete_if_unchanged(kv: Client, key: bytes, *, mod_revision: int) -> Awaitable[PutIfResult]:
-    """Calls `delete_if` of the store's client until the key is gone or has changed."""
+    """Calls `delete_if` of the store's client until the key is deleted or has changed."""
     return _write(kv, key, mod_revision, partial(kv.delete_if, key, mod_revision=mod_revision), None)
 
 
@@ -248,7 +258,7 @@ async def _write(
     except UNCERTAIN_ERRORS as error:
         first = error
 
-    async def again() -> PutIfResult:
+    async def attempt() -> PutIfResult:
         found = await kv.get(key)
         result = PutIfResult(False, found.revision, found.kv)
         if mod_revision == (0 if found.kv is None else found.kv.mod_revision):
@@ -258,7 +268,7 @@ async def _write(
             return PutIfResult(True, result.revision if now is None else now.mod_revision, now)
         return result
 
-    return await _retry(again, first)
+    return await _retry(attempt, first)
 
 
 async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
@@ -271,9 +281,9 @@ async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
 
 async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception) -> T:
     loop = asyncio.get_running_loop()
-    ends = loop.time() + RETRY_FOR_S
+    deadline_s = loop.time() + RETRY_FOR_S
     failures, last = 0, first
-    while loop.time() < ends:
+    while loop.time() < deadline_s:
         failures += 1
         await asyncio.sleep(backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
         try:

@@ -22,38 +22,42 @@ _size_bytes = attrgetter("size_bytes")
 
 
 class SharedChunks:
-    """Encoded chunks of a complete list, shared by all who read it before it changes.
+    """Encoded chunks of a complete list, shared by all readers until it changes.
 
-    size_bytes: the length of its stored objects, set by the first reader; 0: not known.
+    `size_bytes` is the size of its stored objects, which the first reader sets; 0 until then.
     """
 
-    __slots__ = ("size_bytes", "_chunks", "_left_bytes")
+    __slots__ = ("size_bytes", "_chunks", "_capacity_bytes")
 
     def __init__(self) -> None:
         self.size_bytes = 0
         self._chunks: dict[Hashable, tuple[bytes, int]] = {}
-        self._left_bytes = MAX_SHARED_BYTES
+        self._capacity_bytes = MAX_SHARED_BYTES
 
     def find(self, key: Hashable) -> tuple[bytes, int] | None:
-        """The chunk, and the index of the object that follows it."""
+        """Returns the chunk, and the index of the object that follows it."""
         return self._chunks.get(key)
 
-    def keep(self, key: Hashable, part: bytes, end: int) -> None:
-        if len(part) <= self._left_bytes:
-            self._left_bytes -= len(part)
-            self._chunks[key] = (part, end)
+    def keep(self, key: Hashable, chunk: bytes, end: int) -> None:
+        if len(chunk) <= self._capacity_bytes:
+            self._capacity_bytes -= len(chunk)
+            self._chunks[key] = (chunk, end)
 
-    def forget(self) -> None:
-        """Called when the list has changed. A slow reader then keeps only its next chunk in memory."""
+    def invalidate(self) -> None:
+        """Drops the chunks after the list has changed. A slow reader then keeps only its next chunk in memory."""
         self._chunks.clear()
-        self._left_bytes = 0
+        self._capacity_bytes = 0
 
 
 class Page(NamedTuple):
-    """A page of a list, which nobody may change. items: in the order of their keys; revision: of the whole list.
+    """A read-only page of a list.
 
-    token: the continue token, "" on the last page; remaining: the number of objects after this page, if known.
-    shared: encoded chunks, if the list is complete.
+    Attributes:
+        items: The objects, in key order.
+        revision: The revision of the whole list.
+        token: The continue token; "" on the last page.
+        remaining: The number of objects after this page, if known.
+        shared: The cache of encoded chunks, if the list is complete.
     """
 
     items: list[Stored]
@@ -64,7 +68,7 @@ class Page(NamedTuple):
 
 
 def size_of_page(page: Page) -> int:
-    """The length of the stored bytes of all objects, which is computed once for a complete list."""
+    """Returns the length of the stored bytes of all objects, which is computed once for a complete list."""
     shared = page.shared
     if shared is None:
         return size_of(page.items)
@@ -74,16 +78,19 @@ def size_of_page(page: Page) -> int:
 
 
 def size_of(items: Sequence[Stored]) -> int:
-    """The length of the stored bytes of all objects."""
+    """Returns the length of the stored bytes of all objects."""
     return sum(map(_size_bytes, items))
 
 
 def end_of_chunk(items: Sequence[Stored], begin: int, size_bytes: int) -> int:
-    """The end index of the chunk that starts at `begin`. It has at least one object, and no more beyond `size_bytes`."""
-    left = size_bytes
+    """Returns the end index of the chunk that starts at `begin`.
+
+    It has at least one object, and no more beyond `size_bytes`.
+    """
+    remaining_bytes = size_bytes
     for end in range(begin, len(items)):
-        left -= items[end].size_bytes
-        if left < 0:
+        remaining_bytes -= items[end].size_bytes
+        if remaining_bytes < 0:
             return max(end, begin + 1)
     return len(items)
 
@@ -94,9 +101,11 @@ VERSION = "meta.k8s.io/v1"
 
 
 class ListPosition(NamedTuple):
-    """The beginning of a page. start: its first key, without the prefix.
+    """The start of a page.
 
-    revision: of the list; -1: the newest, so that the pages may be inconsistent.
+    Attributes:
+        revision: The revision of the list, or -1 for the newest, in which case the pages may be inconsistent.
+        start: The first key of the page, without the prefix.
     """
 
     revision: int
@@ -108,18 +117,20 @@ def encode_continue(position: ListPosition) -> str:
     return urlsafe_b64encode(orjson.dumps(token)).decode().rstrip("=")
 
 
-def decode_continue(text: str) -> ListPosition:
-    """Raises BadRequest for an invalid token."""
+def decode_continue(encoded: str) -> ListPosition:
+    """Decodes a continue token. Raises BadRequest if it is invalid."""
     try:
-        raw = urlsafe_b64decode(text + "=" * (-len(text) % 4))
+        raw = urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
     except (binascii.Error, ValueError):
         raise _invalid("continue key is not valid: illegal base64 data") from None
     try:
         token = orjson.loads(raw)
     except orjson.JSONDecodeError:
         first = raw.decode("utf-8", "replace")[:1]
-        why = f"invalid character {first!r} looking for beginning of value" if raw else "unexpected end of JSON input"
-        raise _invalid(f"continue key is not valid: {why}") from None
+        detail = (
+            f"invalid character {first!r} looking for beginning of value" if raw else "unexpected end of JSON input"
+        )
+        raise _invalid(f"continue key is not valid: {detail}") from None
     if not isinstance(token, dict) or token.get("v") != VERSION:
         raise _invalid("continue key is not valid: server does not recognize this encoded version")
     revision, start = token.get("rv", 0), token.get("start", "")
@@ -127,10 +138,10 @@ def decode_continue(text: str) -> ListPosition:
         raise _invalid(f"continue key is not valid: incorrect encoded start resourceVersion (version {VERSION})")
     if not isinstance(start, str) or not start:
         raise _invalid(f"continue key is not valid: encoded start key empty (version {VERSION})")
-    if any(part in ("", ".", "..") for part in start.split("/")):
+    if any(segment in ("", ".", "..") for segment in start.split("/")):
         raise _invalid(f"continue key is not valid: {start}")
     return ListPosition(revision, start)
 
 
-def _invalid(why: str) -> StatusError:
-    return bad_request(f"invalid continue token: {why}")
+def _invalid(detail: str) -> StatusError:
+    return bad_request(f"invalid continue token: {detail}")

@@ -2,13 +2,13 @@
 
     stopped ──start──▶ opening ──▶ open ──the store compacted missing changes, or lost data──▶ opening …
 
-All caches advance together: they have every change up to `revision`. A consistent read asks the store for its newest revision
+All caches advance together: they have every change up to `revision`. A consistent read queries the store for its newest revision
 (concurrent reads share one request), and waits until the watch has reached it. Writes outside of the prefix raise the store's
-revision without an event for this watch; then the store is asked for a progress notification. etcd before 3.4.31 and 3.5.13 sends
-it too early (etcd issue 15220), so with these versions the caller is told to read from the store instead.
+revision without an event for this watch; then a progress notification is requested. etcd before 3.4.31 and 3.5.13 sends
+it too early (etcd issue 15220), so with these versions the caller must read from the store instead.
 
-The watch resumes after a lost connection or a change of leader (kvcluster.client). If it cannot, all caches are told at once that
-they missed changes.
+The watch resumes after a lost connection or a change of leader (kvcluster.client). If it cannot, all caches are reset at once,
+because they have missed changes.
 
 Upstream: apiserver/pkg/storage/etcd3/watcher.go.
 """
@@ -34,13 +34,13 @@ log = logging.getLogger(__name__)
 
 PREFIX = b"/registry/"
 RETRY_S = 0.5
-ASK_PROGRESS_AFTER_S = 0.01
-"""Most changes arrive sooner. After this time, the first progress notification is requested."""
-ASK_PROGRESS_EVERY_S = 0.1
+PROGRESS_DELAY_S = 0.01
+"""The delay before the first progress notification is requested. Most changes arrive sooner."""
+PROGRESS_INTERVAL_S = 0.1
 PLAIN_BYTES = 16 * 1024 * 1024
 """Size of the newest objects that are not compressed. Reading a compressed one takes up to 50 µs more."""
 YIELD_EVERY = 100
-"""One in this many reads asks the store even if it need not, which lets other tasks run."""
+"""One in this many reads queries the store even without need, which yields to other tasks."""
 _PROBE = b"/registry/revision"
 
 
@@ -50,16 +50,21 @@ class Receiver(Protocol):
     def on_event(self, event: Event) -> None: ...
 
     def flush(self) -> None:
-        """Called after a batch of changes."""
+        """Completes a batch of changes."""
         ...
 
     def reset(self) -> None:
-        """Called when changes will be missed, until `generation` increases."""
+        """Discards the receiver's state: changes will be missed until `generation` increases."""
         ...
 
 
 class StoreWatch:
-    """The watch of the store. generation: how often it was opened. revision: the receivers have every change up to it."""
+    """The watch of the store.
+
+    Attributes:
+        generation: The number of times that the watch was opened.
+        revision: The revision up to which the receivers have every change.
+    """
 
     def __init__(self, kv: Client) -> None:
         self.kv = kv
@@ -68,21 +73,21 @@ class StoreWatch:
         share_packed = getattr(kv, "share_packed", None)  # of a store in the same process
         share = None if share_packed is None else partial(_share, share_packed)
         self.current = Packer(PLAIN_BYTES, share)
-        """Gets every version of an object, and compresses it when it is old."""
+        """The packer that receives every version of an object, and compresses it when it is old."""
         self.replaced = Packer(0, share)
-        """Gets the versions that were replaced, and compresses them at once."""
+        """The packer that receives replaced versions, and compresses them immediately."""
         self._receivers: dict[bytes, Receiver] = {}
         self._opened = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._is_stopped = False
         self._watcher: Watcher | None = None
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
-        self._asking: asyncio.Future[None] | None = None
+        self._pending_query: asyncio.Future[None] | None = None
         self._next_request: asyncio.Task[int] | None = None
         # Returns the revision of a store in the same process, or of a key in it, without waiting.
-        self._look: Callable[..., int | None] | None = getattr(kv, "find_revision", None)
-        self._looks = 0
-        self._knows_progress = False
+        self._find_revision: Callable[..., int | None] | None = getattr(kv, "find_revision", None)
+        self._local_reads = 0
+        self._has_exact_progress = False
         self._progress_timer: asyncio.TimerHandle | None = None
         self._progress_task: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None
@@ -109,7 +114,7 @@ class StoreWatch:
         self._task = self._next_request = None
         self._is_stopped = True
         self._opened.clear()
-        self._stop_asking_progress()
+        self._cancel_progress_timer()
         self._fail_waiting()
 
     async def restart(self) -> None:
@@ -120,7 +125,7 @@ class StoreWatch:
         await self.start()
 
     def add(self, prefix: bytes, receiver: Receiver) -> None:
-        """From now on, the receiver gets the changes below `prefix`, which ends with a slash."""
+        """Registers a receiver for the changes below `prefix`, which ends with a slash."""
         self._receivers[prefix] = receiver
 
     def remove(self, prefix: bytes, receiver: Receiver) -> None:
@@ -134,9 +139,9 @@ class StoreWatch:
             generation = self.generation
             try:
                 await self._watch()
-                log.warning("the watch of the store ended; listing again")
+                log.warning("the watch of the store was closed; relisting")
             except CompactedError:
-                log.info("the store compacted changes that the watch had not brought; listing again")
+                log.info("the store compacted changes that the watch had not delivered; relisting")
             except (KvClusterError, OSError, TimeoutError) as error:
                 log.warning("watching the store: %s", error)
             except Exception:
@@ -146,7 +151,7 @@ class StoreWatch:
                 await asyncio.sleep(RETRY_S)
 
     async def _watch(self) -> None:
-        self._knows_progress = is_progress_exact((await self.kv.status()).version)
+        self._has_exact_progress = is_progress_exact((await self.kv.status()).version)
         revision = (await self.kv.get(_PROBE)).revision
         watcher = await self.kv.watch(PREFIX, prefix_end(PREFIX), start_revision=revision + 1, progress_notify=True)
         try:
@@ -171,16 +176,16 @@ class StoreWatch:
         touched: dict[int, Receiver] = {}
         for event in events:
             key = event.kv.key
-            at = key.find(b"/", begin) + 1
-            receiver = receivers.get(key[:at])
+            offset = key.find(b"/", begin) + 1
+            receiver = receivers.get(key[:offset])
             if receiver is None:  # /registry/<group>/<plural>/…
-                at = key.find(b"/", at) + 1
-                receiver = receivers.get(key[:at])
+                offset = key.find(b"/", offset) + 1
+                receiver = receivers.get(key[:offset])
                 if receiver is None:
                     continue
             try:
                 receiver.on_event(event)
-            except Exception:  # one unreadable object must not end the watch of all others
+            except Exception:  # one unreadable object must not terminate the shared watch
                 log.exception("handling a change of %r", key)
             touched[id(receiver)] = receiver
         for receiver in touched.values():
@@ -197,7 +202,7 @@ class StoreWatch:
                 if wanted <= revision and not future.done():
                     future.set_result(None)
             if not self._waiting:
-                self._stop_asking_progress()
+                self._cancel_progress_timer()
 
     def _reset(self) -> None:
         self._opened.clear()
@@ -205,7 +210,7 @@ class StoreWatch:
             receiver.reset()
         self.current.forget()
         self.replaced.forget()
-        self._stop_asking_progress()
+        self._cancel_progress_timer()
         self._fail_waiting()
 
     def _fail_waiting(self) -> None:
@@ -218,38 +223,43 @@ class StoreWatch:
     # ---- consistent reads ----
 
     async def newest(self) -> int:
-        """The store's revision at the time of the call or later. Calls during a request to the store share the next request."""
-        if self._asking is not None:
+        """Returns the store's revision at or after the time of the call.
+
+        Calls that arrive during a request to the store share the next request.
+        """
+        if self._pending_query is not None:
             if self._next_request is None:
-                self._next_request = asyncio.get_running_loop().create_task(self._ask_after(self._asking))
+                self._next_request = asyncio.get_running_loop().create_task(
+                    self._query_revision_after(self._pending_query)
+                )
                 self._next_request.add_done_callback(_retrieve)
             response = self._next_request
             await asyncio.wait({response})
             if not response.cancelled():  # by `stop`
                 return response.result()
-        return await self._ask()
+        return await self._query_revision()
 
-    async def _ask_after(self, asking: asyncio.Future[None]) -> int:
-        await asyncio.wait({asking})  # does not cancel it, if this task is cancelled
+    async def _query_revision_after(self, pending: asyncio.Future[None]) -> int:
+        await asyncio.wait({pending})  # does not cancel it, if this task is cancelled
         self._next_request = None  # later calls need another request
-        return await self._ask()
+        return await self._query_revision()
 
-    async def _ask(self) -> int:
-        asking: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._asking = asking
+    async def _query_revision(self) -> int:
+        pending: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._pending_query = pending
         known = self.revision if self.is_open else 0
         try:
             revision = (await read_with_retries(lambda: self.kv.get(_PROBE))).revision
         finally:
-            if self._asking is asking:
-                self._asking = None
-            asking.set_result(None)
+            if self._pending_query is pending:
+                self._pending_query = None
+            pending.set_result(None)
         if revision < known:
-            self._forget(known, revision)
+            self._handle_regression(known, revision)
         return revision
 
-    def _forget(self, known: int, revision: int) -> None:
-        """Opens the watch again: the store's revision is older than before, so it has lost data."""
+    def _handle_regression(self, known: int, revision: int) -> None:
+        """Reopens the watch because the store's revision has regressed, which means that it has lost data."""
         if self.is_open and self.revision >= known and self._watcher is not None:
             log.warning("the store is at revision %d and was at %d", revision, known)
             self._reset()
@@ -258,17 +268,17 @@ class StoreWatch:
     async def reach(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until the receivers have every change up to `revision`. Returns False after the timeout."""
         loop = asyncio.get_running_loop()
-        end_s = None if timeout_s is None else loop.time() + timeout_s
+        deadline_s = None if timeout_s is None else loop.time() + timeout_s
         while self.revision < revision or not self.is_open:
-            left_s = None if end_s is None else end_s - loop.time()
-            if left_s is not None and left_s <= 0:
+            remaining_s = None if deadline_s is None else deadline_s - loop.time()
+            if remaining_s is not None and remaining_s <= 0:
                 return False
             future: asyncio.Future[None] = loop.create_future()
             self._waiting.append((revision, future))
-            if self._knows_progress and self._progress_timer is None:
-                self._progress_timer = loop.call_later(ASK_PROGRESS_AFTER_S, self._ask_progress)
+            if self._has_exact_progress and self._progress_timer is None:
+                self._progress_timer = loop.call_later(PROGRESS_DELAY_S, self._on_progress_timer)
             try:
-                async with asyncio.timeout(left_s):
+                async with asyncio.timeout(remaining_s):
                     await (future if self.is_open else self.start())
             except TimeoutError:
                 return False
@@ -278,34 +288,34 @@ class StoreWatch:
         return True
 
     def has(self, key: bytes, revision: int) -> bool:
-        """Whether this is the newest revision of a key. False if that is not known without waiting."""
-        if self._look is None or self._looks % YIELD_EVERY == 0:
+        """Returns whether this is the newest revision of a key. False if that is not known without waiting."""
+        if self._find_revision is None or self._local_reads % YIELD_EVERY == 0:
             return False
-        self._looks += 1
-        return self._look(key) == revision
+        self._local_reads += 1
+        return self._find_revision(key) == revision
 
     async def catch_up(self) -> bool:
-        """Waits until the caches are as new as the store was at the time of the call.
+        """Waits until the caches have reached the store's revision at the time of the call.
 
-        Returns False if the store cannot tell: then the caller has to read from the store.
+        Returns False if the store cannot confirm that. The caller must then read from the store.
         """
-        may_look = self._look is not None and self._looks % YIELD_EVERY != 0
-        self._looks += 1
-        if self._look is not None and may_look:
-            seen = self._look()
+        may_read_locally = self._find_revision is not None and self._local_reads % YIELD_EVERY != 0
+        self._local_reads += 1
+        if self._find_revision is not None and may_read_locally:
+            seen = self._find_revision()
             if seen is not None and seen == self.revision and self.is_open:
                 return True
         revision = await self.newest()
         if revision <= self.revision and self.is_open:
             return True
-        return await self.reach(revision, None if self._knows_progress else ASK_PROGRESS_EVERY_S)
+        return await self.reach(revision, None if self._has_exact_progress else PROGRESS_INTERVAL_S)
 
-    def _ask_progress(self) -> None:
+    def _on_progress_timer(self) -> None:
         if not self._waiting:
             self._progress_timer = None
             return
         loop = asyncio.get_running_loop()
-        self._progress_timer = loop.call_later(ASK_PROGRESS_EVERY_S, self._ask_progress)
+        self._progress_timer = loop.call_later(PROGRESS_INTERVAL_S, self._on_progress_timer)
         if self._watcher is not None and (self._progress_task is None or self._progress_task.done()):
             self._progress_task = loop.create_task(self._request_progress(self._watcher))
 
@@ -313,9 +323,9 @@ class StoreWatch:
         try:
             await watcher.request_progress()
         except (KvClusterError, OSError, TimeoutError) as error:
-            log.debug("asking for progress: %s", error)
+            log.debug("requesting a progress notification: %s", error)
 
-    def _stop_asking_progress(self) -> None:
+    def _cancel_progress_timer(self) -> None:
         if self._progress_timer is not None:
             self._progress_timer.cancel()
             self._progress_timer = None
@@ -332,6 +342,6 @@ def _retrieve(task: asyncio.Task[int]) -> None:
 
 
 def is_progress_exact(version: str) -> bool:
-    """Whether a store of this version sends a progress notification after all events before it."""
+    """Returns whether a store of this version sends a progress notification after all events before it."""
     numbers = [int(number) for number in re.findall(r"\d+", version)[:3]]
     return tuple(numbers) >= (3, 5, 13) or (3, 4, 31) <= tuple(numbers) < (3, 5)

@@ -8,6 +8,8 @@
 The resourceVersion is the revision of the key. It is inserted into the stored bytes, so no read or watch encodes an object. Only
 `value` is always kept, because a store in the same process has these bytes anyway; the other forms are dropped to save memory. Of
 old objects, both keep the compressed bytes (StoreWatch.current).
+
+Upstream: apiserver/pkg/storage/cacher/caching_object.go.
 """
 
 from __future__ import annotations
@@ -25,11 +27,11 @@ from kvcluster.encoding.packed import Packed
 _FIRST: Object = {"kind": "", "apiVersion": "", "metadata": None}
 _METADATA = b'"metadata":{'
 _MARGIN = 5
-"""Levels that orjson can still add to a stored object, because lists, tables and reviews of webhooks contain it."""
+"""The nesting levels reserved below orjson's limit, because lists, tables and webhook reviews wrap a stored object."""
 
 
 def encode_value(obj: Object) -> bytes:
-    """The bytes to store: JSON without the resourceVersion, with kind, apiVersion and metadata first.
+    """Returns the bytes to store: JSON without the resourceVersion, with kind, apiVersion and metadata first.
 
     Raises TypeError for an object with more than about 240 levels.
     """
@@ -43,42 +45,44 @@ def encode_value(obj: Object) -> bytes:
 MAX_REVISION = 2**63 - 1
 
 
-def parse_revision(text: str) -> int:
-    """A resourceVersion as a number; 0 for "". Raises ValueError with the message of Go's parser."""
-    if not text:
+def parse_revision(version: str) -> int:
+    """Returns a resourceVersion as a number; 0 for "". Raises ValueError with the message of Go's parser."""
+    if not version:
         return 0
-    if not (text.isascii() and text.isdecimal()):
-        raise ValueError(f'strconv.ParseUint: parsing "{text}": invalid syntax')
-    if len(text) > 19 or int(text) > MAX_REVISION:
-        raise ValueError(f'strconv.ParseUint: parsing "{text}": value out of range')
-    return int(text)
+    if not (version.isascii() and version.isdecimal()):
+        raise ValueError(f'strconv.ParseUint: parsing "{version}": invalid syntax')
+    if len(version) > 19 or int(version) > MAX_REVISION:
+        raise ValueError(f'strconv.ParseUint: parsing "{version}": value out of range')
+    return int(version)
 
 
 MAX_DECODED, MAX_DECODED_BYTES = 20_000, 64 * 1024 * 1024
-"""Maximum number of objects that stay decoded (`obj`), in all caches together, and of their stored bytes. Decoded, they take five
-times as much memory.
+"""The limits on the number and stored size of objects that stay decoded (`obj`), in all caches together.
 
-Objects that informers share do not count, because the informers keep them in memory anyway.
+Decoded objects take five times as much memory. Those that informers share do not count, because the informers keep them
+in memory anyway.
 """
 MAX_RECENT, MAX_RECENT_BYTES = 5_000, 2 * 1024 * 1024
-"""The same for objects that informers share: the newest stay decoded with their managedFields, because a new pod is soon written
-again by the scheduler and the kubelet."""
+"""The same limits for objects that informers share.
+
+The newest stay decoded with their managedFields, because the scheduler and the kubelet soon write a new pod again.
+"""
 MAX_ENCODED, MAX_ENCODED_BYTES = 5_000, 8 * 1024 * 1024
-"""The same for objects whose `encoded` bytes are kept. Making them again takes a microsecond."""
+"""The same limits for objects whose `encoded` bytes are cached. Recomputing them takes a microsecond."""
 _NO_LABELS: dict[str, str] = {}
 
 
-class _Kept:
-    """The objects that keep one of their forms. form: the attribute that has it."""
+class _FormCache:
+    """A FIFO of the objects that cache one of their forms, in the attribute named `form`."""
 
     def __init__(self, form: str) -> None:
         self._form = form
-        # With their stored bytes. Weak references, so that unused objects are freed at once.
+        # Each entry has the stored size. The references are weak, so that unused objects are freed immediately.
         self._objects: deque[tuple[weakref.ref[Stored], int]] = deque()
         self._bytes = 0
 
     def add(self, stored: Stored, maximum: int, max_bytes: int) -> None:
-        """If there are too many objects, or too large ones, the oldest drop this form."""
+        """Adds an object, and evicts this form from the oldest objects while a limit is exceeded."""
         size = stored.size_bytes
         self._objects.append((weakref.ref(stored), size))
         self._bytes += size
@@ -90,17 +94,20 @@ class _Kept:
                 setattr(oldest, self._form, None)
 
 
-_decoded = _Kept("_obj")
-_recent = _Kept("_obj")
-_encoded = _Kept("_encoded")
+_decoded = _FormCache("_obj")
+_recent = _FormCache("_obj")
+_encoded = _FormCache("_encoded")
 
 
 class Stored:
-    """A stored object. revision: becomes the resourceVersion; 0: the object was not stored (dry run).
+    """A stored object.
 
-    origin: for an object in another version, the object in the storage version. message: the object in protobuf, set by the first
-    caller that encodes it. is_checked: whether this server has set the defaults and validated the object, so that unchanged
-    fields need neither.
+    Attributes:
+        key: The key in the store.
+        revision: The resourceVersion, or 0 if the object was not stored (dry run).
+        origin: For an object in another version, the object in the storage version.
+        message: The object in protobuf, set by the first caller that encodes it.
+        is_checked: Whether this server has defaulted and validated the object, so that unchanged fields need neither.
     """
 
     __slots__ = (
@@ -152,13 +159,13 @@ class Stored:
         value = self.value
         if not self.revision:
             return value
-        at = value.find(_METADATA)
+        offset = value.find(_METADATA)
         # Safe only if `"metadata":{` is at the top level, so after a single brace. Otherwise encode the object again.
-        if at < 0 or value.count(b"{", 0, at) != 1:
+        if offset < 0 or value.count(b"{", 0, offset) != 1:
             return trim(orjson.dumps(self.obj))
-        at += len(_METADATA)
-        comma = b"" if value[at : at + 1] == b"}" else b","
-        return b'%b"resourceVersion":"%d"%b%b' % (value[:at], self.revision, comma, value[at:])
+        offset += len(_METADATA)
+        comma = b"" if value[offset : offset + 1] == b"}" else b","
+        return b'%b"resourceVersion":"%d"%b%b' % (value[:offset], self.revision, comma, value[offset:])
 
     @property
     def obj(self) -> Object:
@@ -201,7 +208,7 @@ class Stored:
         return shared
 
     def follow(self, former: Stored) -> None:
-        """Makes `shared` of this version from that of the version before, if informers have it."""
+        """Derives `shared` from that of the previous version, if informers use it."""
         if former._shared is not None:
             self._share(former)
 
@@ -231,7 +238,7 @@ class Stored:
         self.message = None
 
     def view(self, key: Hashable, convert: Callable[[Object], Object]) -> Stored:
-        """The object in another version, which is converted once. key: identifies the version; convert: gets a private copy."""
+        """Returns the object in another version, converted once and cached under `key`. `convert` receives a copy."""
         views = self._views
         if views is None:
             views = self._views = {}
@@ -245,12 +252,12 @@ class Stored:
     def has_view(self, key: Hashable) -> bool:
         return self._views is not None and key in self._views
 
-    def forget_views(self) -> None:
-        """Must be called when the object is dropped: its views refer to it (see kvcluster/process/gc_tuning.py)."""
+    def drop_views(self) -> None:
+        """Drops the views, which refer back to this object. Call it on eviction (see kvcluster/process/gc_tuning.py)."""
         self._views = None
 
     def at(self, revision: int) -> Stored:
-        """The same object with another revision, such as that of its deletion."""
+        """Returns the same object with another revision, such as that of its deletion."""
         stored = Stored(self.key, self.value, revision)
         if self._shared is not None:
             metadata = {**self._shared["metadata"], "resourceVersion": str(revision)}

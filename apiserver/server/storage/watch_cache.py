@@ -1,8 +1,8 @@
-"""The watch cache (upstream: storage/cacher): the objects of one resource and their recent changes, in memory.
+"""The watch cache: the objects of one resource and their recent changes, in memory.
 
     unlisted ──start──▶ listing ──▶ listed: each change goes into the objects, into the ring of recent changes and to the watches
         ▲                                │
-        └── the store watch was lost ◀───┘   every watch ends with 410; the next read lists again
+        └── the store watch was lost ◀───┘   every watch terminates with 410; the next read relists
 
 The cache has exactly the objects that the store had at `revision`, because the store watch (store_watch.py) delivers every
 change, in order. Each version of an object is decoded only once, whether it comes from the store watch, from a list (`known`) or
@@ -16,8 +16,10 @@ The resourceVersion and resourceVersionMatch of a read determine which state it 
     N, exact        the cache if nothing has changed since N, else the store's history (410 if it is compacted)
     continue        exact, at the revision of the first page; -1 = the newest
 
-exact: resourceVersionMatch=Exact, or N with a limit and no match. If the store cannot tell whether the cache is up to date, the
-objects are read from the store.
+"Exact" means resourceVersionMatch=Exact, or N with a limit and no match. If the store cannot confirm that the cache is
+up to date, the objects are read from the store.
+
+Upstream: apiserver/pkg/storage/cacher.
 """
 
 from __future__ import annotations
@@ -55,21 +57,25 @@ from kvcluster.errors import CompactedError
 from kvcluster.process.tasks import cancel_tasks
 
 WAIT_S = 3.0
-"""How long a read waits for a revision that the store has not reached."""
+"""The timeout of a read for a revision that the store has not reached."""
 MAX_WRITTEN = 1000
 """Maximum number of decoded objects that wait for the store watch after a write; after that, all are dropped."""
 MAX_PAGES = 8
 """Maximum number of complete lists that are kept; after that, all are dropped."""
 LIST_KEYS = 10_000
-"""Keys read at a time: one response with 100,000 objects would block the event loop."""
+"""The batch size for listing. One response with 100,000 objects would block the event loop."""
 SELECT_BYTES = 4 * 1024 * 1024
-"""Objects that are compared with a selector at a time, which may have to decode them."""
+"""The size of the objects that are filtered before yielding to the event loop. A selector may decode them."""
 
 
 class PageRequest(NamedTuple):
-    """Which page of a list is read, and at which revision.
+    """The page of a list to read, and its revision.
 
-    revision: None = the newest; 0 = any; N = not older, or exactly N if `is_exact`. limit: 0 = none. position: start of the page.
+    Attributes:
+        revision: None for the newest, 0 for any, or the minimum revision.
+        is_exact: Whether exactly `revision` is required.
+        limit: The page size, or 0 for no limit.
+        position: The start of the page.
     """
 
     revision: int | None = None
@@ -84,7 +90,7 @@ NEWEST = PageRequest()
 class WatchCache:
     """The objects of one resource, in memory.
 
-    keeps_decoded: whether objects stay decoded, which takes five times the memory; for resources that are often read.
+    With `keeps_decoded`, objects stay decoded, at five times the memory. Use it for resources that are often read.
     """
 
     def __init__(
@@ -100,7 +106,7 @@ class WatchCache:
         self.changed_revision = 0
         """The revision of the newest change, or of the list if nothing has changed since."""
         self.listings = 0
-        """How often the objects were listed. `changes_after` only has changes since the last time."""
+        """The number of times that the objects were listed. `changes_after` only has changes since the last list."""
         self.is_listed = False
         """Whether the cache has the objects. `subscribe` fails between the loss of the store watch and the next list."""
         self.events_sent = 0
@@ -114,7 +120,7 @@ class WatchCache:
         self._oldest = 0  # the ring has all changes after this revision
         self._listed_revision = 0
         self._listing: asyncio.Task[None] | None = None
-        self._is_flush_planned = False
+        self._is_flush_scheduled = False
         self._held: list[Event] | None = None  # changes that arrive while the objects are listed
         self._written: dict[bytes, Stored] = {}
         self._expected: dict[bytes, tuple[bytes, Object]] = {}  # values that are being written, and their objects
@@ -127,14 +133,14 @@ class WatchCache:
         while not self.is_listed:
             if self._listing is None:
                 self._listing = asyncio.create_task(self._list(), name=f"listing {self.store.prefix}")
-                self._listing.add_done_callback(self._end_listing)
+                self._listing.add_done_callback(self._on_listing_done)
             listing = self._listing
             await asyncio.wait({listing})
             if listing.cancelled():
                 raise service_unavailable("the resource is no longer served")
             listing.result()
 
-    def _end_listing(self, task: asyncio.Task[None]) -> None:
+    def _on_listing_done(self, task: asyncio.Task[None]) -> None:
         if self._listing is task:
             self._listing = None
         if not task.cancelled():
@@ -147,7 +153,7 @@ class WatchCache:
             await cancel_tasks([self._listing])
         self.is_listed = False
         self.watches.end_all()
-        self._forget()
+        self._clear()
 
     async def _list(self) -> None:
         while True:
@@ -174,47 +180,49 @@ class WatchCache:
         self.flush()
 
     def reset(self) -> None:
-        """Called when changes were missed."""
+        """Discards the objects and terminates all watches, because changes were missed."""
         if self.is_listed:
             self.is_listed = False
             self.watches.end_all(expired("The resourceVersion for the provided watch is too old."))
-            self._forget()
+            self._clear()
 
     def renew(self) -> None:
         """Closes every watch after the resource's CRD has changed, so that clients start new ones."""
-        was_listed, self.is_listed = self.is_listed, False  # tells the watches that their clients were not too slow
+        was_listed, self.is_listed = self.is_listed, False  # so that the watches close normally instead of aborting
         self.watches.end_all()
         self.is_listed = was_listed
         for stored in self._objects.values():
-            stored.forget_views()
+            stored.drop_views()
 
-    def _forget(self) -> None:
+    def _clear(self) -> None:
         for stored in self._objects.values():
-            stored.forget_views()
+            stored.drop_views()
         self._objects = SortedDict()
         while self._ring:
-            self._forget_oldest()
+            self._evict_oldest()
         self._written.clear()
-        self._forget_pages()
+        self._invalidate_pages()
 
-    def _forget_pages(self) -> None:
+    def _invalidate_pages(self) -> None:
         for page in self._pages.values():
             if page.shared is not None:
-                page.shared.forget()
+                page.shared.invalidate()
         self._pages.clear()
 
     # ---- reading ----
 
     @property
     def revision(self) -> int:
-        """The cache has the objects that the store had at this revision."""
+        """The store revision that the cached objects reflect."""
         return max(self.store_watch.revision, self._listed_revision)
 
     def __len__(self) -> int:
         return len(self._objects)
 
     async def read(self, namespace: str, name: str, revision: int | None = None) -> Stored | None:
-        """An object, or None. revision: as in PageRequest. Raises 504 if the store does not reach the revision in time."""
+        """Returns an object, or None. `revision` is as in PageRequest. Raises 504 if the store does not reach it in
+        time.
+        """
         stored = self.find_newest(namespace, name) if revision is None else None
         if stored is not None:
             return stored
@@ -223,12 +231,14 @@ class WatchCache:
         return await self.store.find(namespace, name)
 
     def find_newest(self, namespace: str, name: str) -> Stored | None:
-        """An object that is known to be current, whatever else is being written. None means that `read` must find out."""
+        """Returns an object that is known to be current despite concurrent writes, or None if `read` is needed."""
         stored = self.find(namespace, name) if self.is_listed else None
         return stored if stored is not None and self.store_watch.has(stored.key, stored.revision) else None
 
     async def read_page(self, namespace: str, accepts: Accepts | None, request: PageRequest = NEWEST) -> Page:
-        """A page of objects. accepts: a selector. Raises 410 for a compacted revision, 504 as `read` does."""
+        """Returns a page of the objects that `accepts` selects. Raises 410 for a compacted revision, or 504 like
+        `read`.
+        """
         revision = request.revision
         position = request.position
         limit = request.limit
@@ -247,55 +257,55 @@ class WatchCache:
         )
 
     async def _is_new_enough(self, revision: int | None) -> bool:
-        """Waits for a revision. Returns False if the store has reached it, but cannot tell whether the cache has. Raises 504."""
+        """Waits for a revision. Returns False if the store has reached it, but the cache may not have. Raises 504."""
         if revision is None:
-            is_there = await self.store_watch.catch_up()
+            is_fresh = await self.store_watch.catch_up()
         elif revision <= self.revision:
-            is_there = True
+            is_fresh = True
         else:
-            is_there = await self.store_watch.reach(revision, WAIT_S)
-            if not is_there:
+            is_fresh = await self.store_watch.reach(revision, WAIT_S)
+            if not is_fresh:
                 newest = await self.store_watch.newest()
                 if newest < revision:
                     raise too_large_resource_version(revision, newest)
         if not self.is_listed:
             await self.start()
-        return is_there
+        return is_fresh
 
     def find(self, namespace: str, name: str) -> Stored | None:
-        """An object in the cache, which may be slightly behind the store."""
+        """Returns an object in the cache, which may be slightly behind the store."""
         path = f"{namespace}/{name}" if namespace else name
         return self._objects.get(self._prefix + path.encode())
 
     def known(self, kv: KeyValue) -> Stored | None:
-        """This version of the object if it is in the cache, where it may be decoded already."""
+        """Returns this version of the object if it is cached, and so may be decoded already."""
         stored = self._objects.get(kv.key)
         return stored if stored is not None and stored.revision == kv.mod_revision else None
 
     def objects(self, namespace: str = "") -> list[Object]:
-        """All objects in the cache, or those of a namespace. They are read-only."""
+        """Returns all objects in the cache, or those of a namespace. They are read-only."""
         return [stored.obj for stored in (self._pages.get(namespace) or self.page(namespace)).items]
 
     def page(
         self, namespace: str = "", *, revision: int = 0, limit: int = 0, position: ListPosition | None = None
     ) -> Page:
-        """A page of the cached objects; limit and position as in ObjectStore.list. revision: of the page; 0 = the newest."""
+        """Returns a page of the cached objects. The arguments are as in `ObjectStore.list`; `revision` labels the page."""
         objects = self._objects
         revision = revision or self.revision
         is_whole = not limit and position is None
         if is_whole:
-            kept = self._pages.get(namespace)
-            if kept is not None:
-                return kept._replace(revision=revision)
+            cached = self._pages.get(namespace)
+            if cached is not None:
+                return cached._replace(revision=revision)
         prefix = self.store.key_prefix(namespace)
-        begin, end = prefix if position is None else prefix + position.start.encode(), prefix_end(prefix)
-        keys = objects.irange(begin, end, (True, False))
+        range_start, end = prefix if position is None else prefix + position.start.encode(), prefix_end(prefix)
+        keys = objects.irange(range_start, end, (True, False))
         if not limit:
-            every = list(objects.values()) if begin == self._prefix else [objects[key] for key in keys]
+            all_items = list(objects.values()) if range_start == self._prefix else [objects[key] for key in keys]
             return (
-                self._keep(namespace, Page(every, revision, shared=SharedChunks()))
+                self._cache_page(namespace, Page(all_items, revision, shared=SharedChunks()))
                 if is_whole
-                else Page(every, revision)
+                else Page(all_items, revision)
             )
         first = list(islice(keys, limit))
         items = [objects[key] for key in first]
@@ -305,18 +315,20 @@ class WatchCache:
     async def _select(
         self, whole: Page, namespace: str, accepts: Accepts, limit: int, position: ListPosition | None
     ) -> Page:
-        """The objects that a selector accepts. Lets others work after every SELECT_BYTES. whole: the list without selector."""
-        every = whole.items
+        """Filters the complete list `whole` through `accepts`, yielding to the event loop every SELECT_BYTES."""
+        all_items = whole.items
         revision = whole.revision
         prefix = self.store.key_prefix(namespace)
-        begin = 0 if position is None else bisect_left(every, prefix + position.start.encode(), key=attrgetter("key"))
+        range_start = (
+            0 if position is None else bisect_left(all_items, prefix + position.start.encode(), key=attrgetter("key"))
+        )
         items: list[Stored] = []
         left = SELECT_BYTES
-        for number in range(begin, len(every)):
-            each = every[number]
+        for number in range(range_start, len(all_items)):
+            each = all_items[number]
             if accepts(each):
                 items.append(each)
-                if len(items) == limit and number + 1 < len(every):
+                if len(items) == limit and number + 1 < len(all_items):
                     return Page(items, revision, _token(revision, prefix, each.key))
             left -= each.size_bytes
             if left < 0:
@@ -325,34 +337,34 @@ class WatchCache:
         return Page(items, revision)
 
     def changes_after(self, revision: int) -> list[CacheEvent] | None:
-        """The changes after a revision, the oldest first; None if the ring no longer has all of them."""
+        """Returns the changes after a revision, the oldest first; None if the ring no longer has all of them."""
         if revision < self._oldest or not self.is_listed:
             return None
         newest = list(takewhile(lambda change: change.revision > revision, reversed(self._ring)))
         newest.reverse()
         return newest
 
-    def _keep(self, namespace: str, page: Page) -> Page:
-        """Keeps a complete list until something changes: after a restart, many clients request the same list."""
+    def _cache_page(self, namespace: str, page: Page) -> Page:
+        """Caches a complete list until something changes: after a restart, many clients request the same list."""
         if len(self._pages) >= MAX_PAGES:
-            self._forget_pages()
+            self._invalidate_pages()
         self._pages[namespace] = page
         return page
 
     def expect(self, key: bytes, value: bytes, obj: Object) -> None:
-        """Called before a write, whose change often arrives before the response: saves decoding `value`, which is `obj`.
+        """Registers `obj` as the decoded `value` of a pending write, whose event often arrives before the response.
 
-        `add` or `expect_no_more` must follow. The object is read-only afterwards.
+        `add` or `cancel_expected` must follow. The object is read-only afterwards.
         """
         if self._keeps_decoded:
             self._expected[key] = value, obj
 
-    def expect_no_more(self, key: bytes) -> None:
-        """Idempotent."""
+    def cancel_expected(self, key: bytes) -> None:
+        """Cancels `expect` for a key. It is idempotent."""
         self._expected.pop(key, None)
 
     def add(self, stored: Stored, obj: Object) -> Stored:
-        """Remembers the decoded object of a write, which saves decoding it. Returns `stored` or its equal in the cache."""
+        """Caches the decoded object of a write, which saves decoding it. Returns `stored` or its equal in the cache."""
         known = self._objects.get(stored.key)
         if known is not None and known.revision == stored.revision:
             if not self._keeps_decoded:
@@ -380,11 +392,16 @@ class WatchCache:
     ) -> Subscriber:
         """Starts a watch of the changes after a revision. Raises 410 if the ring no longer has all of them.
 
-        key: identifies `accepts`: equal keys mean equal selectors. is_first: whether the client has received no lines yet.
-        trigger: a field for which the selector requires one value.
+        Args:
+            after: The revision after which the watch starts.
+            key: The identity of `accepts`: equal keys mean equal selectors.
+            accepts: The predicate that selects objects, or None for all.
+            render: The encoder of events.
+            is_first: Whether the client has received no lines yet.
+            trigger: A field for which the selector requires one value.
         """
         if not self.is_listed:
-            raise expired("the watch cache is listing again")
+            raise expired("the watch cache is relisting")
         if after < self._oldest:
             raise expired(f"too old resource version: {after} ({self._oldest})")
         group = self.watches.join(key, accepts, render, trigger)
@@ -399,17 +416,17 @@ class WatchCache:
 
     def _replay(self, subscriber: Subscriber, after: int) -> None:
         group = subscriber.group
-        pieces: list[bytes | SharedEvent] = []
+        events: list[bytes | SharedEvent] = []
         for change in self.changes_after(after) or ():
-            heard = change.heard(group.accepts)
-            if heard is not None:
-                pieces.append(group.render(*heard, subscriber.is_first))
+            selected = change.filter(group.accepts)
+            if selected is not None:
+                events.append(group.render(*selected, subscriber.is_first))
                 subscriber.is_first = False
-        if pieces and not subscriber.deliver(join_lines(self.changed_revision, pieces)):
+        if events and not subscriber.deliver(join_lines(self.changed_revision, events)):
             subscriber.end(expired(f"too old resource version: {after}: it has missed too many changes"))
 
     def unsubscribe(self, subscriber: Subscriber) -> None:
-        """Safe to call twice, and for a watch that has ended."""
+        """Removes a watch. It is idempotent, and safe for a terminated watch."""
         group = subscriber.group
         group.remove(subscriber)
         subscriber.end()
@@ -446,16 +463,16 @@ class WatchCache:
             return  # the key had no readable object before either
         self.changed_revision = revision
         if self._pages:
-            self._forget_pages()
+            self._invalidate_pages()
         change = CacheEvent(revision, now, before)
         self.watches.publish(change)
         if now is None:
             change.slim()
         elif not self._keeps_decoded:
             now.slim()
-        self._remember(change)
+        self._append_to_ring(change)
 
-    def _remember(self, change: CacheEvent) -> None:
+    def _append_to_ring(self, change: CacheEvent) -> None:
         ring, limits = self._ring, self._limits
         ring.append(change)
         if change.before is not None:
@@ -463,36 +480,36 @@ class WatchCache:
             self.store_watch.replaced.add(change.before)
         self._ring_bytes += change.size_bytes
         while len(ring) > limits.ring or self._ring_bytes > limits.ring_bytes:
-            self._forget_oldest()
+            self._evict_oldest()
 
-    def _forget_oldest(self) -> None:
+    def _evict_oldest(self) -> None:
         oldest = self._ring.popleft()
         oldest.slim()
         self._ring_bytes -= oldest.size_bytes
         self._oldest = oldest.revision
 
-    def forget_changes(self, revision: int) -> None:
+    def evict_changes(self, revision: int) -> None:
         """Drops the changes up to this revision from the ring, and the lists. After that, no watch can start before it."""
-        self._forget_pages()
+        self._invalidate_pages()
         while self._ring and self._ring[0].revision <= revision:
-            self._forget_oldest()
+            self._evict_oldest()
 
     def flush(self) -> None:
-        """Called after each batch of changes, and after the batching delay of a group (see watches.py)."""
+        """Delivers the published events. It runs after each batch of changes, and after a group's batching delay."""
         if not self.watches.published:
             return
         loop = asyncio.get_running_loop()
         self.events_sent += self.watches.flush(loop.time())
         next_s = self.watches.next_flush_s()
-        if next_s is not None and not self._is_flush_planned:
-            self._is_flush_planned = True
+        if next_s is not None and not self._is_flush_scheduled:
+            self._is_flush_scheduled = True
             loop.call_at(next_s, self._flush_again)
 
     def _flush_again(self) -> None:
-        self._is_flush_planned = False
+        self._is_flush_scheduled = False
         self.flush()
 
 
 def _token(revision: int, prefix: bytes, last: bytes) -> str:
-    """The continue token after a page. last: the key of its last object."""
+    """Returns the continue token for the page whose last key is `last`."""
     return encode_continue(ListPosition(revision, f"{last[len(prefix) :].decode()}\0"))

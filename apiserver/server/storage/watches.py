@@ -7,13 +7,13 @@ The event that a watch with a selector gets depends on whether the object matche
     did not match before    ADDED            none
 
 Watches with the same selector and media type form a group. The group selects and encodes each change once, and joins the lines of
-all changes that arrive in one turn of the event loop: so each watch costs one call for each turn, and no encoding. A large group
-also pauses after each delivery (PAUSE_S), and then gets the changes of the pause together: a change for each of 100 clients needs
-100 writes to sockets, which cost more than the change itself.
+all changes that arrive in one iteration of the event loop. So each watch costs one call per iteration, and no encoding. A large
+group also has a batching delay after each delivery (BATCH_DELAY_S): sending a change to 100 clients takes 100 socket
+writes, which cost more than the change itself.
 
-    subscribe ──▶ lines wait in a queue ──attach──▶ lines go directly to the client ──▶ over
+    subscribe ──▶ lines wait in a queue ──attach──▶ lines go directly to the client ──▶ closed
 
-The watch of a client that reads too slowly is ended. The client can open another one.
+The watch of a client that reads too slowly is terminated. The client can open another one.
 
 Upstream: apiserver/pkg/storage/cacher.
 """
@@ -35,11 +35,11 @@ MODIFIED = "MODIFIED"
 DELETED = "DELETED"
 BOOKMARK = "BOOKMARK"
 
-PAUSE_S, MIN_PAUSE_S, MAX_PAUSE_S = 0.0005, 0.01, 0.05
-"""The pause of a group for each of its watches. There is no pause below the minimum, so groups of fewer than 20 have none."""
+BATCH_DELAY_S, MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.0005, 0.01, 0.05
+"""The batching delay of a group per watch. Delays below the minimum are skipped: groups under 20 watches have none."""
 
 Accepts = Callable[[Stored], bool]
-"""A selector."""
+"""A predicate that selects objects."""
 
 
 class SharedEvent(NamedTuple):
@@ -50,9 +50,9 @@ class SharedEvent(NamedTuple):
 
 
 class Render(Protocol):
-    """Encodes watch events as lines of one media type. key: equal for renders that make the same lines.
+    """Encodes watch events as lines of one media type.
 
-    first: whether it is the first line of the watch.
+    `key` is equal for renderers that produce the same lines. `first` is true for the first line of a watch.
     """
 
     key: Hashable
@@ -61,7 +61,7 @@ class Render(Protocol):
 
 
 class SharedRender:
-    """Makes events for clients in the same process. They share the objects, which are not encoded."""
+    """Renders events for in-process clients, which share the objects without encoding."""
 
     key: Hashable = "shared"
 
@@ -73,7 +73,7 @@ class SharedRender:
 
 
 class JsonRender:
-    """Makes JSON lines with whole objects."""
+    """Renders JSON lines with whole objects."""
 
     key: Hashable = "json"
 
@@ -82,10 +82,13 @@ class JsonRender:
 
 
 class WatchCacheLimits(NamedTuple):
-    """Limits of a watch cache.
+    """The limits of a watch cache.
 
-    ring, ring_bytes: recent changes, for watches that start in the past; a watch that starts before them gets 410.
-    queue, queue_bytes: lines that wait for one client; if there are more, its watch is ended.
+    Attributes:
+        ring: The number of recent changes in the ring buffer. A watch that starts before them gets 410.
+        ring_bytes: The size of the ring buffer.
+        queue: The number of lines queued for one client. Beyond it, the watch is terminated.
+        queue_bytes: The size of that queue.
     """
 
     ring: int = 10_000
@@ -95,7 +98,7 @@ class WatchCacheLimits(NamedTuple):
 
 
 class CacheEvent:
-    """A change of one object. now: None for a deletion; before: None for a creation."""
+    """A change of one object. `now` is None for a deletion, and `before` is None for a creation."""
 
     __slots__ = ("revision", "now", "before", "size_bytes", "_deleted")
 
@@ -106,8 +109,8 @@ class CacheEvent:
         self.size_bytes = 200 + (0 if before is None else before.size_bytes)  # `now` is in the cache anyway
         self._deleted: Stored | None = None
 
-    def heard(self, accepts: Accepts | None) -> tuple[str, Stored] | None:
-        """The event type and the object that a watch with this selector gets; None if it gets nothing."""
+    def filter(self, accepts: Accepts | None) -> tuple[str, Stored] | None:
+        """Returns the event type and object for a watch with this predicate, or None if it gets no event."""
         now, before = self.now, self.before
         if now is not None and (accepts is None or accepts(now)):
             return (MODIFIED if before is not None and (accepts is None or accepts(before)) else ADDED), now
@@ -118,15 +121,15 @@ class CacheEvent:
         return None
 
     def slim(self) -> None:
-        """Called after a deletion was published, because few watches start before it, and when the change is forgotten."""
+        """Frees the decoded forms of a deleted object: after publishing, since few watches replay it, and on eviction."""
         if self._deleted is not None:
             self._deleted.slim()
 
 
 class EncodedLines:
-    """The lines of one or more changes, shared by the watches of a group. revision: of the last change.
+    """The lines of one or more changes, shared by the watches of a group.
 
-    shared: the events for clients in the same process, instead of `data`.
+    `revision` is that of the last change. For in-process clients, `shared` has the events instead of `data`.
     """
 
     __slots__ = ("revision", "data", "count", "shared", "_frame", "_framed")
@@ -140,30 +143,31 @@ class EncodedLines:
         self._framed = b""
 
     def framed(self, frame: Callable[[bytes], bytes]) -> bytes:
-        """`frame(data)`, which is computed once for all watches with the same `frame`."""
+        """Returns `frame(data)`, which is computed once for all watches with the same `frame`."""
         if self._frame is not frame:
             self._frame, self._framed = frame, frame(self.data)
         return self._framed
 
 
-def join_lines(revision: int, pieces: list[Any]) -> EncodedLines:
+def join_lines(revision: int, events: list[Any]) -> EncodedLines:
     """Joins encoded events. There must be at least one, and all must come from the same Render."""
-    if type(pieces[0]) is SharedEvent:
-        return EncodedLines(revision, b"", len(pieces), tuple(pieces))
-    return EncodedLines(revision, pieces[0] if len(pieces) == 1 else b"".join(pieces), len(pieces))
+    if type(events[0]) is SharedEvent:
+        return EncodedLines(revision, b"", len(events), tuple(events))
+    return EncodedLines(revision, events[0] if len(events) == 1 else b"".join(events), len(events))
 
 
 Deliver = Callable[[EncodedLines], bool]
-"""Sends lines to the client of a watch. Returns False if the client has too many unread lines; then its watch is ended."""
+"""A callback that sends lines to a client. It returns False if the buffer is full, which terminates the watch."""
 
 End = Callable[[StatusError | None], None]
-"""Called once, when no more lines will come. None: the client was too slow, or the server stops."""
+"""A callback that runs once, when the watch terminates. The error is None for a slow client or a server shutdown."""
 
 
 class Trigger(NamedTuple):
-    """A field for which a selector requires one value. It is an index of groups: a change is compared with few selectors.
+    """A field for which a selector requires one value. It indexes groups, so that a change is tested against few
+    selectors.
 
-    label: the name of the field; read: returns its value in an object.
+    `label` is the name of the field, and `read` returns its value in an object.
     """
 
     label: str
@@ -172,10 +176,10 @@ class Trigger(NamedTuple):
 
 
 class Subscriber:
-    """One watch. after: the revision after which it starts; the watch cache may not have reached it yet."""
+    """One watch. It starts after the revision `after`, which the watch cache may not have reached yet."""
 
     __slots__ = (
-        "group", "after", "is_first", "deliver", "_queue", "_lines", "_bytes", "_limits", "_end", "_is_over", "_error",
+        "group", "after", "is_first", "deliver", "_queue", "_lines", "_bytes", "_limits", "_on_close", "_is_closed", "_error",
     )  # fmt: skip
 
     def __init__(self, limits: WatchCacheLimits, group: WatchGroup, after: int, is_first: bool) -> None:
@@ -187,8 +191,8 @@ class Subscriber:
         self._lines = 0
         self._bytes = 0
         self._limits = limits
-        self._end: End | None = None
-        self._is_over = False
+        self._on_close: End | None = None
+        self._is_closed = False
         self._error: StatusError | None = None
 
     def _enqueue(self, lines: EncodedLines) -> bool:
@@ -202,20 +206,23 @@ class Subscriber:
     def attach(self, deliver: Deliver, end: End) -> None:
         """Delivers the queued lines, and all later ones directly. Neither function may subscribe, unsubscribe or raise."""
         queue, self._queue = self._queue, []
-        if not self._is_over:
-            self.deliver, self._end = deliver, end
-        is_taking = all(deliver(lines) for lines in queue)
-        if self._is_over:
+        if not self._is_closed:
+            self.deliver, self._on_close = deliver, end
+        is_keeping_up = all(deliver(lines) for lines in queue)
+        if self._is_closed:
             end(self._error)
-        elif not is_taking:
+        elif not is_keeping_up:
             self.group.drop(self)
 
     def end(self, error: StatusError | None = None) -> None:
-        """Idempotent."""
-        if not self._is_over:
-            self._is_over = True
+        """Terminates the watch. It is idempotent."""
+        if not self._is_closed:
+            self._is_closed = True
             self._error = error
-            end, self._end = self._end, None  # so that there is no reference cycle (see kvcluster/process/gc_tuning.py)
+            end, self._on_close = (
+                self._on_close,
+                None,
+            )  # so that there is no reference cycle (see kvcluster/process/gc_tuning.py)
             self.deliver = lambda _: False
             if end is not None:
                 end(error)
@@ -224,12 +231,14 @@ class Subscriber:
 class WatchGroup:
     """Watches with the same selector and media type.
 
-    members: share the same lines. newcomers: get lines of their own until they have reached the revision of the members.
-    pauses_until_s: when the next lines should be delivered, in the event loop's time.
+    Attributes:
+        members: The watches that share the same lines.
+        newcomers: The watches that get their own lines until they have reached the revision of the members.
+        next_flush_s: The earliest time of the next delivery, on the event loop's clock.
     """
 
     __slots__ = (
-        "key", "accepts", "render", "trigger", "members", "newcomers", "pauses_until_s", "_pending", "_revision",
+        "key", "accepts", "render", "trigger", "members", "newcomers", "next_flush_s", "_pending", "_revision",
     )  # fmt: skip
 
     def __init__(
@@ -241,19 +250,19 @@ class WatchGroup:
         self.trigger = trigger
         self.members: dict[Subscriber, None] = {}
         self.newcomers: dict[Subscriber, None] = {}
-        self.pauses_until_s = 0.0
+        self.next_flush_s = 0.0
         self._pending: list[bytes | SharedEvent] = []
         self._revision = 0
 
     def publish(self, change: CacheEvent, lines: dict[Hashable, bytes | SharedEvent]) -> bool:
         """Adds the line of a change to those that the next `flush` delivers. Returns False if the change is not for this group.
 
-        lines: the lines of this change that other groups have made.
+        `lines` caches the lines that other groups have rendered for this change.
         """
-        heard = change.heard(self.accepts)
-        if heard is None:
+        selected = change.filter(self.accepts)
+        if selected is None:
             return False
-        type, stored = heard
+        type, stored = selected
         key = (type, self.render.key, stored is change.now)
         line = lines.get(key)
         if line is None:
@@ -301,7 +310,7 @@ class WatchGroups:
         # label of the trigger → (its `read`, value → groups)
         self._triggered: dict[str, tuple[Callable[[Stored], str], dict[str, dict[WatchGroup, None]]]] = {}
         self.published: dict[WatchGroup, None] = {}
-        """Groups with lines that `flush` has to deliver."""
+        """The groups with lines that `flush` has to deliver."""
 
     def __len__(self) -> int:
         return len(self._groups)
@@ -309,7 +318,7 @@ class WatchGroups:
     def join(
         self, key: Hashable, accepts: Accepts | None, render: Render | SharedRender, trigger: Trigger | None
     ) -> WatchGroup:
-        """Returns the group for this selector and media type, after flushing it. key: identifies the selector."""
+        """Returns the group for the selector that `key` identifies and this media type, after flushing it."""
         key = (key, render.key)
         group = self._groups.get(key)
         if group is None:
@@ -355,31 +364,33 @@ class WatchGroups:
                         self._fail(group, error)
 
     def _fail(self, group: WatchGroup, error: Exception) -> None:
-        """Ends the watches of a group that cannot show an object. The other groups get it."""
-        log.error("an object cannot be shown in a watch", exc_info=error)
+        """Terminates the watches of a group that cannot render an object. Other groups still receive it."""
+        log.error("an object cannot be rendered in a watch", exc_info=error)
         for subscriber in (*group.members, *group.newcomers):
             group.remove(subscriber)
             subscriber.end(internal_error(f"{type(error).__name__}: {error}"))
         self.published[group] = None  # `flush` removes it
 
     def flush(self, now_s: float) -> int:
-        """Delivers the published lines of all groups that do not pause. Returns their number, summed over all watches."""
+        """Delivers the published lines of all groups whose batching delay has passed. Returns the total over all
+        watches.
+        """
         count = 0
         published, self.published = self.published, {}
         for group in published:
-            if group.pauses_until_s > now_s:
+            if group.next_flush_s > now_s:
                 self.published[group] = None
                 continue
             count += group.flush()
-            pause_s = min(len(group.members) * PAUSE_S, MAX_PAUSE_S)
-            if pause_s >= MIN_PAUSE_S:
-                group.pauses_until_s = now_s + pause_s
+            delay_s = min(len(group.members) * BATCH_DELAY_S, MAX_BATCH_DELAY_S)
+            if delay_s >= MIN_BATCH_DELAY_S:
+                group.next_flush_s = now_s + delay_s
             self.remove_if_empty(group)
         return count
 
     def next_flush_s(self) -> float | None:
-        """When the first of the groups that pause should be flushed; None if there are none."""
-        return min((group.pauses_until_s for group in self.published), default=None)
+        """Returns the time when the first delayed group is due, or None if there is none."""
+        return min((group.next_flush_s for group in self.published), default=None)
 
     def end_all(self, error: StatusError | None = None) -> None:
         groups = list(self._groups.values())

@@ -2,6 +2,8 @@
 
 Each module has a table of handlers by name and verb. `build_handlers` returns them all. The server passes them to the HTTP
 pipeline, which handles everything else itself.
+
+Upstream: the subresource REST storages in pkg/registry.
 """
 
 from apiserver.server.http import Handlers

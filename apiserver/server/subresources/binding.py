@@ -19,7 +19,7 @@ async def post_binding_by_name(registry: Registry, request: Request, target: Req
 
 
 async def post_binding(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """Assigns a pod to a node. target: the pod; without a name, the body names it. Raises Conflict, BadRequest, Invalid."""
+    """Assigns a pod to a node. If `target` has no name, the body names the pod. Raises Conflict, BadRequest or Invalid."""
     options = write_options(request, "CreateOptions")
     binding = await read_object_of(request, "core.v1.Binding", "", options.field_validation)
     check_namespace(binding.get("metadata") or {}, target.namespace)
@@ -48,9 +48,11 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
             raise conflict("", "pods/binding", name, f'pod {name} is already assigned to node "{spec["nodeName"]}"')
         if spec.get("schedulingGates"):
             raise conflict("", "pods/binding", name, f"pod {name} has non-empty .spec.schedulingGates")
-        problems = check_dns1123_subdomain(node["name"])
-        if problems:
-            raise invalid("", "Pod", name, [invalid_value("spec.nodeName", node["name"], why) for why in problems])
+        errors = check_dns1123_subdomain(node["name"])
+        if errors:
+            raise invalid(
+                "", "Pod", name, [invalid_value("spec.nodeName", node["name"], message) for message in errors]
+            )
         for field in ("annotations", "labels"):
             if sent.get(field):
                 metadata[field] = {**(metadata.get(field) or {}), **sent[field]}

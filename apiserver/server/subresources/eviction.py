@@ -6,7 +6,7 @@
     not ready                              deleted, if the PDB has enough healthy pods or always allows it
     otherwise                              deleted, and the PDB's disruptionsAllowed is decremented; 429 if it is 0
 
-An evicted pod gets the condition DisruptionTarget, which tells its owner why it was deleted. The PDB lists it in
+An evicted pod gets the condition DisruptionTarget, which shows its owner why it was deleted. The PDB lists it in
 disruptedPods until the disruption controller has seen the deletion.
 
 Upstream: pkg/registry/core/pod/storage/eviction.go.
@@ -55,7 +55,7 @@ async def post_eviction(registry: Registry, request: Request, target: RequestTar
 
 
 async def _evict(registry: Registry, target: RequestTarget, eviction: Object, write: WriteOptions) -> None:
-    """Raises NotFound, Conflict, TooManyRequests, Forbidden, BadRequest."""
+    """Evicts a pod. Raises NotFound, Conflict, TooManyRequests, Forbidden or BadRequest."""
     if (eviction.get("metadata") or {}).get("name") != target.name:
         raise bad_request("name in URL does not match name in Eviction object")
     options = _delete_options(eviction, write)
@@ -80,7 +80,7 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
     if pdb is None:
         await _delete(registry, target, options)
         return
-    if _may_go_unhealthy(pod, pdb):
+    if _may_evict_unhealthy(pod, pdb):
         try:
             await _delete(registry, target, _at_version(options, pod))
             return
@@ -135,12 +135,12 @@ async def _delete(registry: Registry, target: RequestTarget, options: DeleteOpti
 
 async def _find_pdb(registry: Registry, pod: Object) -> Object | None:
     labels = pod["metadata"].get("labels") or {}
-    budgets = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
-    page = await registry.list(budgets, pod["metadata"]["namespace"])
+    pdbs = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
+    page = await registry.list(pdbs, pod["metadata"]["namespace"])
     found = [stored.obj for stored in page.items if _selects(stored.obj, labels)]
     if len(found) > 1:
-        text = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
-        raise StatusError(500, "", text)
+        message = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
+        raise StatusError(500, "", message)
     return found[0] if found else None
 
 
@@ -152,8 +152,8 @@ def _selects(pdb: Object, labels: Object) -> bool:
         return False  # a selector that cannot be read selects nothing
 
 
-def _may_go_unhealthy(pod: Object, pdb: Object) -> bool:
-    """Whether the pod may be evicted without being counted, because it is not ready."""
+def _may_evict_unhealthy(pod: Object, pdb: Object) -> bool:
+    """Returns whether the pod may be evicted without being counted, because it is not ready."""
     if is_condition_true(pod, "Ready"):
         return False
     if (pdb.get("spec") or {}).get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
@@ -164,10 +164,10 @@ def _may_go_unhealthy(pod: Object, pdb: Object) -> bool:
 
 
 async def _count_disruption(
-    registry: Registry, target: RequestTarget, budget_name: str, write: WriteOptions, *, dry_run: bool
+    registry: Registry, target: RequestTarget, pdb_name: str, write: WriteOptions, *, dry_run: bool
 ) -> None:
     """Counts one disruption against the PDB. Raises TooManyRequests, Forbidden."""
-    budgets = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
+    pdbs = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
     now = format_time(registry.clock.now_s())
 
     def count(pdb: Object) -> None:
@@ -179,7 +179,7 @@ async def _count_disruption(
         status["disruptedPods"] = {**(status.get("disruptedPods") or {}), target.name: now}
 
     options = WriteOptions(dry_run=dry_run, user=write.user)
-    await registry.update(Write(budgets, target.namespace, budget_name, edited(count), "status", options))
+    await registry.update(Write(pdbs, target.namespace, pdb_name, edited(count), "status", options))
 
 
 def _check_pdb(pdb: Object) -> None:
@@ -191,16 +191,16 @@ def _check_pdb(pdb: Object) -> None:
     if allowed < 0:
         raise forbidden("policy", "poddisruptionbudget", name, "pdb disruptions allowed is negative")
     if len(status.get("disruptedPods") or ()) > MAX_DISRUPTED_PODS:
-        why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
-        raise forbidden("policy", "poddisruptionbudget", name, why)
+        cause = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
+        raise forbidden("policy", "poddisruptionbudget", name, cause)
     if not allowed:
-        raise _too_many(_why_not(pdb), 0)
+        raise _too_many(_denial_message(pdb), 0)
 
 
-def _why_not(pdb: Object) -> str:
-    """The message for a PDB that allows no disruption."""
+def _denial_message(pdb: Object) -> str:
+    """Returns the message for a PDB that allows no disruption."""
     name, status = pdb["metadata"]["name"], pdb["status"]
-    needs, has = status.get("desiredHealthy", 0), status.get("currentHealthy", 0)
+    desired, healthy = status.get("desiredHealthy", 0), status.get("currentHealthy", 0)
     rejected = f"The disruption budget {name} does not allow evicting pods currently"
     condition = find_condition(pdb, "DisruptionAllowed") or {}
     if condition.get("status") != "False":
@@ -208,13 +208,13 @@ def _why_not(pdb: Object) -> str:
     reason, message = condition.get("reason", ""), condition.get("message", "")
     if message and reason == "SyncFailed":
         return f"{rejected} because it failed sync: {message}"
-    if has <= needs:
-        return f"The disruption budget {name} needs {needs} healthy pods and has {has} currently"
+    if healthy <= desired:
+        return f"The disruption budget {name} needs {desired} healthy pods and has {healthy} currently"
     return f"{rejected} ({reason}): {message}" if message else rejected
 
 
-def _too_many(why: str, retry_after_s: int) -> StatusError:
-    details: Object = {"causes": [{"reason": "DisruptionBudget", "message": why}]}
+def _too_many(cause: str, retry_after_s: int) -> StatusError:
+    details: Object = {"causes": [{"reason": "DisruptionBudget", "message": cause}]}
     if retry_after_s:
         details["retryAfterSeconds"] = retry_after_s
     return StatusError(429, "TooManyRequests", _REJECTED, details)

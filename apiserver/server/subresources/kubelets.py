@@ -3,8 +3,10 @@
     a real node        HTTPS at the address and port in the Node's status, with a client certificate
     a simulated node   a Unix socket, whose path is in an annotation of the Node
 
-The socket's file name is fixed: otherwise anybody who may write Nodes could make the API server connect to the socket
-of another process. Source of the messages: pkg/registry/core/pod (strategy.go, LogLocation).
+The socket's file name is fixed: otherwise any user who may write Nodes could make the API server connect to the socket
+of another process.
+
+Upstream: pkg/kubelet/client. The messages follow LogLocation in pkg/registry/core/pod/strategy.go.
 """
 
 from __future__ import annotations
@@ -37,30 +39,30 @@ MAX_REJECTION_BYTES = 64 * 1024
 
 
 def choose_container(pod: Object, wanted: str) -> str:
-    """The container `wanted`; for "", the pod's only container. Raises BadRequest if there is no such container, or several."""
+    """Returns the container `wanted`, or for "" the pod's only one. Raises BadRequest if it is missing or ambiguous."""
     spec, name = pod["spec"], pod["metadata"]["name"]
     containers = [c["name"] for c in spec.get("containers") or ()]
-    others = {
+    other_containers = {
         "init containers": [c["name"] for c in spec.get("initContainers") or ()],
         "ephemeral containers": [c["name"] for c in spec.get("ephemeralContainers") or ()],
     }
     if wanted:
-        if wanted in containers or any(wanted in names for names in others.values()):
+        if wanted in containers or any(wanted in names for names in other_containers.values()):
             return wanted
         raise bad_request(f"container {wanted} is not valid for pod {name}")
     if len(containers) == 1:
         return str(containers[0])
-    text = f"a container name must be specified for pod {name}"
+    message = f"a container name must be specified for pod {name}"
     if containers:
-        text += f", choose one of: [{' '.join(containers)}]"
-        for what, names in others.items():
+        message += f", choose one of: [{' '.join(containers)}]"
+        for container_type, names in other_containers.items():
             if names:
-                text += f" or one of the {what}: [{' '.join(names)}]"
-    raise bad_request(text)
+                message += f" or one of the {container_type}: [{' '.join(names)}]"
+    raise bad_request(message)
 
 
 def socket_of(node: Object) -> str:
-    """The path of the kubelet's socket; "" if the Node does not name a valid one."""
+    """Returns the path of the kubelet's socket; "" if the Node does not name a valid one."""
     path = str((node["metadata"].get("annotations") or {}).get(SOCKET_ANNOTATION, ""))
     return path if PurePath(path).name == SOCKET_NAME else ""
 
@@ -68,8 +70,10 @@ def socket_of(node: Object) -> str:
 class Kubelets:
     """Finds kubelets and connects to them.
 
-    config       how to reach the kubelets of real nodes
-    certificate  returns the client certificate, with its key, in PEM, if `config` names no file; b"" if there is none
+    Args:
+        registry: The server's registry.
+        config: The connection settings for the kubelets of real nodes.
+        certificate: Returns the client certificate and key in PEM, or b"". It is used if `config` names no file.
     """
 
     def __init__(self, registry: Registry, config: KubeletConfig, certificate: Callable[[], bytes]) -> None:
@@ -78,7 +82,7 @@ class Kubelets:
         self._certificate = certificate
 
     async def find(self, name: str) -> Upstream:
-        """The kubelet of a node. Raises NotFound, and InternalError if the Node does not say where it is."""
+        """Returns the kubelet of a node. Raises NotFound, or InternalError if the Node has no address."""
         nodes = self._registry.catalog.builtin("", "v1", "nodes")
         found = self.locate((await self._registry.get(nodes, "", name)).obj)
         if found is None:
@@ -96,7 +100,7 @@ class Kubelets:
 
     @cached_property
     def tls(self) -> ssl.SSLContext:
-        """Raises ValueError or OSError for files that cannot be used."""
+        """The TLS context for kubelets. Raises ValueError or OSError for files that cannot be used."""
         config = self._config
         certificate = b"".join(read_file(file) for file in (config.certificate_file, config.key_file) if file)
         authority = b64encode(read_file(config.authority_file)).decode() if config.authority_file else ""
@@ -118,8 +122,8 @@ class Kubelets:
             response = await session.get(URL(url, encoded=True), allow_redirects=False)
             if response.status == 200:
                 return ProxiedBody(session, response)
-            text = (await response.content.read(MAX_REJECTION_BYTES)).decode("utf-8", "replace")
-            raise build_rejection(response.status, text, pod, "pods/log")
+            message = (await response.content.read(MAX_REJECTION_BYTES)).decode("utf-8", "replace")
+            raise build_rejection(response.status, message, pod, "pods/log")
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
             await session.close()
             raise internal_error(f'Get "{url}": {str(error) or "dial unix: i/o timeout"}') from error
@@ -128,17 +132,17 @@ class Kubelets:
             raise
 
     async def upgrade(self, kubelet: Upstream, target: str, headers: Iterable[tuple[str, str]]) -> Upgrade:
-        """Asks the kubelet for a stream. Raises ConnectionError, and ValueError if it does not respond in HTTP."""
+        """Sends an upgrade request to the kubelet. Raises ConnectionError, or ValueError for a non-HTTP response."""
         return await upgrade(kubelet, None if kubelet.socket else self.tls, "GET", target, headers)
 
 
-def build_rejection(status: int, text: str, pod: str, kind: str) -> StatusError:
-    """The error for the client, from the status and text of the kubelet's response. kind: "pods/SUBRESOURCE"."""
-    text = text.strip()
+def build_rejection(status: int, message: str, pod: str, kind: str) -> StatusError:
+    """Builds the client's error from the kubelet's response. `kind` is "pods/SUBRESOURCE"."""
+    message = message.strip()
     if status == 400:
-        return bad_request(text)
+        return bad_request(message)
     details = {"name": pod, "kind": kind}
     if status in (403, 404):
-        return StatusError(status, "Forbidden" if status == 403 else "NotFound", text, details)
-    causes = [{"reason": "UnexpectedServerResponse", "message": text}]
-    return StatusError(500, "InternalError", text, {**details, "causes": causes})
+        return StatusError(status, "Forbidden" if status == 403 else "NotFound", message, details)
+    causes = [{"reason": "UnexpectedServerResponse", "message": message}]
+    return StatusError(500, "InternalError", message, {**details, "causes": causes})

@@ -1,7 +1,8 @@
 """The resource metrics API (metrics.k8s.io): CPU and memory usage of pods and nodes, from their kubelets.
 
 Kubelets that do not respond in time are left out. The usage of a node is the sum of its pods' usage.
-Source of the format: k8s.io/metrics, pkg/apis/metrics.
+
+Upstream: metrics-server, and the types in metrics/pkg/apis/metrics.
 """
 
 from __future__ import annotations
@@ -47,16 +48,20 @@ async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request,
 
 
 async def _build(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:
-    """The metrics of all nodes, or of all running pods."""
+    """Returns the metrics of all nodes, or of all running pods."""
     usage = await _read_kubelets(kubelets, registry)
     pods = [pod for pod in await registry.list_known("pods") if _key(pod) in usage]
-    facts = {"timestamp": format_time(registry.clock.now_s()), "window": WINDOW}
+    sample = {"timestamp": format_time(registry.clock.now_s()), "window": WINDOW}
     built: list[tuple[Object, Object]]
     if target.resource.kind == "PodMetrics":
         built = [
             (
                 pod,
-                {"containers": [{"name": name, "usage": _amounts([used])} for name, used in usage[_key(pod)].items()]},
+                {
+                    "containers": [
+                        {"name": name, "usage": _total_usage([used])} for name, used in usage[_key(pod)].items()
+                    ]
+                },
             )
             for pod in pods
         ]
@@ -65,24 +70,24 @@ async def _build(kubelets: Kubelets, registry: Registry, target: RequestTarget) 
         for pod in pods:
             used_on.setdefault(pod["spec"]["nodeName"], []).extend(usage[_key(pod)].values())
         nodes = await registry.list_known("nodes")
-        built = [(node, {"usage": _amounts(used_on.get(node["metadata"]["name"], ()))}) for node in nodes]
-    return [_store(target, about, {**facts, **figures}) for about, figures in built]
+        built = [(node, {"usage": _total_usage(used_on.get(node["metadata"]["name"], ()))}) for node in nodes]
+    return [_to_stored(target, subject, {**sample, **measurements}) for subject, measurements in built]
 
 
-def _store(target: RequestTarget, about: Object, figures: Object) -> Stored:
-    resource, metadata = target.resource, about["metadata"]
+def _to_stored(target: RequestTarget, subject: Object, measurements: Object) -> Stored:
+    resource, metadata = target.resource, subject["metadata"]
     kept = {field: metadata[field] for field in ("name", "namespace", "labels") if field in metadata}
     named = {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": kept}
-    kept["creationTimestamp"] = figures["timestamp"]
+    kept["creationTimestamp"] = measurements["timestamp"]
     key = "/".join(filter(None, (resource.storage_prefix, metadata.get("namespace"), metadata["name"])))
-    return Stored(key.encode(), encode_value({**named, **figures}), 0)
+    return Stored(key.encode(), encode_value({**named, **measurements}), 0)
 
 
 def _key(pod: Object) -> tuple[str, str]:
     return pod["metadata"]["namespace"], pod["metadata"]["name"]
 
 
-def _amounts(used: Iterable[ContainerUsage]) -> Object:
+def _total_usage(used: Iterable[ContainerUsage]) -> Object:
     used = list(used)
     return {
         "cpu": f"{sum(each.cpu_nanos for each in used)}n",

@@ -3,7 +3,8 @@
     options (422) ─► container: the only one, or the one named (400) ─► node: none yet = an empty log ─► its kubelet ─► text/plain
 
 The message of a kubelet's error is passed on, as kube-apiserver does. Each log has a connection of its own.
-Source of the messages: Kubernetes pkg/apis/core/validation.
+
+Upstream: pkg/registry/core/pod/rest/log.go. The messages follow pkg/apis/core/validation.
 """
 
 from __future__ import annotations
@@ -19,8 +20,17 @@ from apiserver.server.registry import Registry
 from apiserver.server.subresources.kubelets import Kubelets, choose_container
 
 _FLAGS = ("follow", "previous", "timestamps")
-_PASSED_ON = ("follow", "previous", "timestamps", "sinceSeconds", "sinceTime", "tailLines", "limitBytes", "stream")
-_TEXT = {"Content-Type": "text/plain", "X-Content-Type-Options": "nosniff"}
+_FORWARDED_PARAMETERS = (
+    "follow",
+    "previous",
+    "timestamps",
+    "sinceSeconds",
+    "sinceTime",
+    "tailLines",
+    "limitBytes",
+    "stream",
+)
+_PLAIN_TEXT_HEADERS = {"Content-Type": "text/plain", "X-Content-Type-Options": "nosniff"}
 
 
 async def get_log(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -30,18 +40,20 @@ async def get_log(kubelets: Kubelets, registry: Registry, request: Request, targ
     container = choose_container(stored.obj, query.get("container", ""))
     node = stored.obj["spec"].get("nodeName")
     if not node:
-        return Response(200, dict(_TEXT), is_upgradable=True)
+        return Response(200, dict(_PLAIN_TEXT_HEADERS), is_upgradable=True)
     path = f"/containerLogs/{quote(target.namespace)}/{quote(target.name)}/{quote(container)}"
     for name in _FLAGS:
         query[name] = "true" if query.get(name, "").lower() in ("true", "1", "t") else ""
-    parameters = urlencode([(name, query[name]) for name in _PASSED_ON if query.get(name)])
+    parameters = urlencode([(name, query[name]) for name in _FORWARDED_PARAMETERS if query.get(name)])
     kubelet = await kubelets.find(node)
     url = f"{kubelet.url}{path}?{parameters}" if parameters else f"{kubelet.url}{path}"
     stream = await kubelets.open_log(kubelet, url, target.name)
     if query["follow"]:
-        return Response(200, dict(_TEXT), stream=stream, is_upgradable=True)
+        return Response(200, dict(_PLAIN_TEXT_HEADERS), stream=stream, is_upgradable=True)
     try:
-        return Response(200, dict(_TEXT), b"".join([piece async for piece in stream.read_all()]), is_upgradable=True)
+        return Response(
+            200, dict(_PLAIN_TEXT_HEADERS), b"".join([chunk async for chunk in stream.read_all()]), is_upgradable=True
+        )
     finally:
         stream.close()
 
@@ -67,8 +79,8 @@ def _check_options(query: dict[str, str]) -> None:
         try:
             parse_time(query["sinceTime"])
         except (ValueError, StatusError):
-            why = f'parsing time "{query["sinceTime"]}" as "2006-01-02T15:04:05Z07:00": cannot parse it'
-            raise bad_request(why) from None
+            message = f'parsing time "{query["sinceTime"]}" as "2006-01-02T15:04:05Z07:00": cannot parse it'
+            raise bad_request(message) from None
     if causes:
         raise invalid("", "PodLogOptions", "", causes)
 

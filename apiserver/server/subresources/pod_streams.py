@@ -1,9 +1,11 @@
-"""pods/NAME/exec, attach and portforward: connects the client with the kubelet of the pod's node.
+"""The exec, attach and portforward subresources: connect the client to the kubelet of the pod's node.
 
-    may the user create it? (403) ─► container (400) ─► node (400) ─► kubelet: 101, or its rejection ─► bytes in both directions
+    authorize "create" (403) ─► container (400) ─► node (400) ─► kubelet: 101, or its rejection ─► bytes in both directions
 
-The API server only passes bytes on: client and kubelet agree on a protocol by headers (apiserver/nodes/streaming). Source of the
-messages: Kubernetes pkg/registry/core/pod (strategy.go, StreamLocation).
+The API server only relays bytes: client and kubelet negotiate a protocol through headers (apiserver/nodes/streaming).
+
+Upstream: pkg/registry/core/pod/rest/subresources.go. The messages follow StreamLocation in
+pkg/registry/core/pod/strategy.go.
 """
 
 from __future__ import annotations
@@ -27,8 +29,8 @@ from apiserver.server.subresources.kubelets import (
 from apiserver.server.subresources.shared import admit_connection
 
 _FLAGS = {"stdin": "input", "stdout": "output", "stderr": "error", "tty": "tty"}
-"""The names of parameters for the API server, and for kubelets."""
-_PASSED_ON = (
+"""The kubelet's name for each query parameter of the API server."""
+_FORWARDED_HEADERS = (
     "connection", "upgrade", "sec-websocket-key", "sec-websocket-version", "sec-websocket-protocol", "x-stream-protocol-version"
 )  # fmt: skip
 
@@ -45,9 +47,13 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
         query = [("port", port) for port in request.query.get("ports", "").split(",") if port]
     else:
         path = f"/{target.subresource}/{path}/{quote(choose_container(pod, request.query.get('container', '')))}"
-        query = [(theirs, "1") for ours, theirs in _FLAGS.items() if parse_bool(request.query, ours)]
+        query = [
+            (kubelet_name, "1") for api_name, kubelet_name in _FLAGS.items() if parse_bool(request.query, api_name)
+        ]
         query += [
-            ("command", part) for part in request.query.get("command", "").split("\0") if target.subresource == "exec"
+            ("command", argument)
+            for argument in request.query.get("command", "").split("\0")
+            if target.subresource == "exec"
         ]
     node = pod["spec"].get("nodeName")
     if not node:
@@ -57,19 +63,19 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
         async with asyncio.timeout(CONNECT_S):
             sent = [
                 ("host", "kubelet"),
-                *((name, request.headers[name]) for name in _PASSED_ON if name in request.headers),
+                *((name, request.headers[name]) for name in _FORWARDED_HEADERS if name in request.headers),
             ]
             response = await kubelets.upgrade(kubelet, f"{path}?{urlencode(query)}", sent)
     except (OSError, TimeoutError, ValueError) as error:
         raise internal_error(f"error dialing backend: {str(error) or 'dial unix: i/o timeout'}") from error
     if response.streams is None:
-        text = response.body.decode("utf-8", "replace")
-        raise build_rejection(response.status, text, target.name, f"pods/{target.subresource}")
+        message = response.body.decode("utf-8", "replace")
+        raise build_rejection(response.status, message, target.name, f"pods/{target.subresource}")
     return Response(101, dict(response.headers.items()), tunnel=Tunnel(*response.streams, waits=True))
 
 
 def _describe(request: Request, target: RequestTarget) -> Object:
-    """The fields of a PodExecOptions, PodAttachOptions or PodPortForwardOptions."""
+    """Returns the fields of a PodExecOptions, PodAttachOptions or PodPortForwardOptions."""
     options: Object = {name: True for name in _FLAGS if parse_bool(request.query, name)}
     if request.query.get("container"):
         options["container"] = request.query["container"]

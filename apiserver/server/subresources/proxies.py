@@ -1,11 +1,12 @@
 """The proxy subresource: forwards HTTP requests to pods, Services and the kubelets of nodes.
 
     /api/v1/namespaces/NS/pods/[https:]NAME[:PORT]/proxy/PATH
-    /api/v1/namespaces/NS/services/[https:]NAME[:PORT]/proxy/PATH      PORT: a number or a name of the Service's
+    /api/v1/namespaces/NS/services/[https:]NAME[:PORT]/proxy/PATH      PORT: a port number or name of the Service
     /api/v1/nodes/NAME/proxy/PATH                                      the kubelet's own API
 
 In HTML responses, links that begin with "/" are rewritten to go through the proxy.
-Upstream: pkg/registry/core (pod, service, node), apimachinery pkg/util/proxy.
+
+Upstream: pkg/registry/core (pod, service, node) and apimachinery/pkg/util/proxy.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ from apiserver.server.http import (
     Request,
     RequestTarget,
     Response,
-    allow_page,
     authorize,
+    cors_headers,
+    is_navigation,
     key_of,
-    opens_page,
     without_origin,
 )
 from apiserver.server.registry import Registry
@@ -60,10 +61,10 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
         await admit_connection(registry, request, target, {"path": path} if path else {})
         if not rest and request.method in ("GET", "HEAD"):
             return Response(301, {"Location": f"{prefix}/{query}"})
-        if opens_page(request.headers) and not is_from_page and target.resource.plural != "nodes":
+        if is_navigation(request.headers) and not is_from_page and target.resource.plural != "nodes":
             # Nodes have no keys: a file that a kubelet shows must not reach its whole API.
             return Response(302, {"Location": f"{prefix}{key}{rest}{query}"})
-        allowed = allow_page(request.headers) if is_from_page else {}
+        allowed = cors_headers(request.headers) if is_from_page else {}
         if is_from_page:
             if "access-control-request-method" in request.headers:
                 return Response(204, allowed)
@@ -98,17 +99,17 @@ async def _find_upstream(
 
 
 def _split(target: RequestTarget) -> tuple[str, str, str]:
-    """(scheme, name, port) of "name", "name:port" or "scheme:name:port"; "" for a missing part."""
-    parts = target.name.split(":")
-    if len(parts) == 3 and parts[0] in ("", "http", "https") and parts[1]:
-        return parts[0], parts[1], parts[2]
-    if len(parts) > 2 or not parts[0]:
+    """Splits "name", "name:port" or "scheme:name:port" into (scheme, name, port). Missing components are ""."""
+    components = target.name.split(":")
+    if len(components) == 3 and components[0] in ("", "http", "https") and components[1]:
+        return components[0], components[1], components[2]
+    if len(components) > 2 or not components[0]:
         raise bad_request(f'invalid {target.resource.singular} request "{target.name}"')
-    return "", parts[0], parts[1] if len(parts) == 2 else ""
+    return "", components[0], components[1] if len(components) == 2 else ""
 
 
 async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> Upstream:
-    """The address of a pod's port. port "": the first one that a container names."""
+    """Returns the address of a pod's port. An empty `port` means the first one that a container declares."""
     named = [each["containerPort"] for container in pod["spec"]["containers"] for each in container.get("ports") or ()]
     number = port or (str(named[0]) if named else "443" if scheme == "https" else "80")
     address = (pod.get("status") or {}).get("podIP", "")
@@ -122,7 +123,7 @@ async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> 
 
 
 def _is_public(address: str) -> bool:
-    """Whether a pod may have this IP. Against SSRF: a pod status must not point to processes on the API server's host."""
+    """Returns whether a pod may have this IP. Against SSRF, a pod status must not point to the API server's host."""
     try:
         parsed = ipaddress.ip_address(address)
     except ValueError:
@@ -136,17 +137,17 @@ def _rewrite_links(response: Response, prefix: str, upstream: Upstream) -> Respo
     headers = response.headers
     if "Location" in headers:
         try:
-            parts = urlsplit(headers["Location"])
-        except ValueError:  # not a URL, which is for the client to find out
+            components = urlsplit(headers["Location"])
+        except ValueError:  # an invalid URL is passed on to the client
             return response
-        if f"{parts.scheme}://{parts.netloc}" in (upstream.url, "://") and parts.path.startswith("/"):
-            query = f"?{parts.query}" if parts.query else ""
-            headers["Location"] = f"{prefix}{parts.path}{query}"
+        if f"{components.scheme}://{components.netloc}" in (upstream.url, "://") and components.path.startswith("/"):
+            query = f"?{components.query}" if components.query else ""
+            headers["Location"] = f"{prefix}{components.path}{query}"
     if not headers.get("Content-Type", "").startswith("text/html") or not response.body:
         return response
-    begin = prefix.encode()
+    encoded_prefix = prefix.encode()
 
-    def lead(link: re.Match[bytes]) -> bytes:
-        return link[0] if link[2].startswith(begin) else link[1] + begin + link[2]
+    def rewrite(link: re.Match[bytes]) -> bytes:
+        return link[0] if link[2].startswith(encoded_prefix) else link[1] + encoded_prefix + link[2]
 
-    return response._replace(body=_LINK.sub(lead, response.body))
+    return response._replace(body=_LINK.sub(rewrite, response.body))

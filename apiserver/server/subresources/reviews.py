@@ -8,7 +8,7 @@ Nothing is stored.
     SubjectAccessReview          may this user do this? (LocalSubjectAccessReview: in this namespace)
     SelfSubjectRulesReview       what may I do?
 
-Messages: Kubernetes 1.36, validation and storage of authentication.k8s.io and authorization.k8s.io.
+The messages follow Kubernetes 1.36.
 
 Upstream: pkg/registry/authentication and pkg/registry/authorization.
 """
@@ -52,7 +52,7 @@ def _respond(registry: Registry, request: Request, target: RequestTarget, obj: O
 
 
 async def review_self(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """SelfSubjectReview: `kubectl auth whoami`."""
+    """Serves a SelfSubjectReview (`kubectl auth whoami`)."""
     await _read(request, target)
     obj: Object = {
         "kind": target.resource.kind,
@@ -64,7 +64,7 @@ async def review_self(registry: Registry, request: Request, target: RequestTarge
 
 
 async def review_token(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """TokenReview."""
+    """Serves a TokenReview."""
     review = await _read(request, target)
     spec = review.get("spec") or {}
     if not spec.get("token"):
@@ -115,11 +115,11 @@ def _check_metadata(obj: Object, *, namespaced: bool = False) -> list[Cause]:
 
 def _check_attributes(spec: Object) -> list[Cause]:
     if spec.get(_ATTRIBUTES) is not None and spec.get(_PATHS) is not None:
-        why = "cannot be specified in combination with resourceAttributes"
-        return [invalid_field(child("spec", _PATHS), spec[_PATHS], why)]
+        message = "cannot be specified in combination with resourceAttributes"
+        return [invalid_field(child("spec", _PATHS), spec[_PATHS], message)]
     if spec.get(_ATTRIBUTES) is None and spec.get(_PATHS) is None:
-        why = "exactly one of nonResourceAttributes or resourceAttributes must be specified"
-        return [invalid_field(child("spec", _ATTRIBUTES), None, why)]
+        message = "exactly one of nonResourceAttributes or resourceAttributes must be specified"
+        return [invalid_field(child("spec", _ATTRIBUTES), None, message)]
     return []
 
 
@@ -139,39 +139,39 @@ async def _review(
     request: Request,
     target: RequestTarget,
     check: Callable[[Object], list[Cause]],
-    who: Callable[[Object], User],
+    get_user: Callable[[Object], User],
 ) -> Response:
     obj = await _read(request, target)
     spec: Object = obj.setdefault("spec", {})
     causes = _check_metadata(obj, namespaced=target.resource.namespaced) + check(spec)
     if causes:
         raise invalid(target.resource.group, "", "", causes)  # without a kind, as in kube-apiserver
-    decision = request.gate.authorizer.decide(_authorization_request(who(spec), spec))
+    decision = request.gate.authorizer.decide(_authorization_request(get_user(spec), spec))
     status = {"allowed": decision.allowed, **({"reason": decision.reason} if decision.reason else {})}
     return _respond(registry, request, target, {**obj, "status": status})
 
 
 async def review_self_access(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """SelfSubjectAccessReview: `kubectl auth can-i`."""
+    """Serves a SelfSubjectAccessReview (`kubectl auth can-i`)."""
     return await _review(registry, request, target, _check_attributes, lambda spec: request.user)
 
 
 async def review_access(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """SubjectAccessReview."""
+    """Serves a SubjectAccessReview."""
     return await _review(
         registry, request, target, lambda spec: _check_attributes(spec) + _check_subject(spec), _subject
     )
 
 
 async def review_local_access(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """LocalSubjectAccessReview: for clients who may only ask about one namespace."""
+    """Serves a LocalSubjectAccessReview, which is limited to one namespace."""
 
     def check(spec: Object) -> list[Cause]:
         causes = _check_attributes(spec) + _check_subject(spec)
         attributes = spec.get(_ATTRIBUTES)
         if attributes is not None and (attributes.get("namespace") or "") != target.namespace:
-            where = "spec.resourceAttributes.namespace"
-            causes.append(invalid_field(where, attributes.get("namespace") or "", "must match metadata.namespace"))
+            field_path = "spec.resourceAttributes.namespace"
+            causes.append(invalid_field(field_path, attributes.get("namespace") or "", "must match metadata.namespace"))
         if spec.get(_PATHS) is not None:
             causes.append(invalid_field(child("spec", _PATHS), spec[_PATHS], "disallowed on this kind of request"))
         return causes
@@ -182,16 +182,16 @@ async def review_local_access(registry: Registry, request: Request, target: Requ
 
 
 async def review_rules(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """SelfSubjectRulesReview: `kubectl auth can-i --list`."""
+    """Serves a SelfSubjectRulesReview (`kubectl auth can-i --list`)."""
     review = await _read(request, target)
     namespace = (review.get("spec") or {}).get("namespace") or ""
     if not namespace:
         raise bad_request("no namespace on request")
     found = request.gate.authorizer.rules(request.user, namespace)
     status: Object = {
-        "resourceRules": [_part(rule, ("verbs", "apiGroups", "resources", "resourceNames")) for rule in found.rules
+        "resourceRules": [_pick(rule, ("verbs", "apiGroups", "resources", "resourceNames")) for rule in found.rules
                           if rule.get("resources")],
-        "nonResourceRules": [_part(rule, ("verbs", "nonResourceURLs")) for rule in found.rules
+        "nonResourceRules": [_pick(rule, ("verbs", "nonResourceURLs")) for rule in found.rules
                              if rule.get("nonResourceURLs")],
         "incomplete": found.is_incomplete,
     }  # fmt: skip
@@ -201,7 +201,7 @@ async def review_rules(registry: Registry, request: Request, target: RequestTarg
     return _respond(registry, request, target, {**obj, "status": status})
 
 
-def _part(rule: dict[str, list[str]], fields: tuple[str, ...]) -> dict[str, Any]:
+def _pick(rule: dict[str, list[str]], fields: tuple[str, ...]) -> dict[str, Any]:
     return {field: rule[field] for field in fields if rule.get(field)}
 
 

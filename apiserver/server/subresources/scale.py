@@ -1,7 +1,9 @@
-"""The scale subresource: reads and sets the number of replicas of any resource that declares where it is.
+"""The scale subresource: reads and sets the replica count of any resource that declares a path for it.
 
-Whoever owns the replicas of the workload owns those of the Scale: managedFields are converted in both directions.
-Source of the rules: apimachinery util/managedfields/scalehandler.go.
+The field managers that own the workload's replicas own those of the Scale: managedFields are converted in both
+directions.
+
+Upstream: apimachinery/pkg/util/managedfields/scalehandler.go, and the ScaleREST storages in pkg/registry.
 """
 
 from __future__ import annotations
@@ -52,7 +54,7 @@ _IN_SCALE: FieldNode = {"f:spec": {"f:replicas": {}}}
 _STATUS: FieldNode = {"f:status": {}}
 
 Edit = Callable[[Object, WriteContext], tuple[Object, list[Object] | None]]
-"""(the Scale, the writer) → (the Scale as it should be, its managedFields; None: the caller tracks them)."""
+"""A function from a Scale and its writer to the desired Scale and its managedFields (None: the caller tracks them)."""
 
 
 async def get_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -83,16 +85,18 @@ async def patch_scale(registry: Registry, request: Request, target: RequestTarge
         check_configuration(config, SCALE_VERSION, "Scale")
         edit = _apply_to_scale(config, force=parse_bool(request.query, "force"))
     else:
-        a_patch = await read_patch(kind, request.body, schema)
+        decoded_patch = await read_patch(kind, request.body, schema)
 
         def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
-            scale: Object = a_patch.apply(live)
+            scale: Object = decoded_patch.apply(live)
             if not isinstance(scale, dict) or not isinstance(scale.get("metadata"), dict):
                 raise bad_request("the patch does not leave an object with metadata")
             try:
-                warnings = decode_object(scale, schema, "v1", "Scale", a_patch.duplicates, options.field_validation)
+                warnings = decode_object(
+                    scale, schema, "v1", "Scale", decoded_patch.duplicates, options.field_validation
+                )
             except StatusError as error:
-                raise a_patch.rejection(error, live) from None
+                raise decoded_patch.rejection(error, live) from None
             request.warnings.extend(warnings)
             check_names(target.resource, scale["metadata"], target.namespace, target.name)
             return scale, None
@@ -104,7 +108,7 @@ async def patch_scale(registry: Registry, request: Request, target: RequestTarge
 async def _write_scale(
     registry: Registry, target: RequestTarget, edit: Edit, options: WriteOptions, *, is_replaced: bool = False
 ) -> Object:
-    """Returns the new Scale. is_replaced: see Write. Raises Conflict, Invalid and what `edit` raises."""
+    """Writes and returns the Scale. `is_replaced` is as in Write. Raises Conflict, Invalid or the errors of `edit`."""
     resource = target.resource
     assert resource.scale is not None
     path = tuple(f"f:{step}" for step in parse_path(resource.scale.spec_replicas))
@@ -141,7 +145,7 @@ async def _write_scale(
 
 
 def _apply_to_scale(config: Object, *, force: bool) -> Edit:
-    """The edit of a server-side apply."""
+    """Returns the edit of a server-side apply."""
 
     def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
         scale, entries = apply_configuration(_shape(), live, config, writer, force=force)
@@ -157,7 +161,7 @@ def _shape() -> Shape:
 
 
 def _as_scales(parents: Managed, path: tuple[str, ...]) -> Managed:
-    """The managedFields entries that own the replicas, converted to entries of a Scale."""
+    """Returns the managedFields entries that own the replicas, converted to entries of a Scale."""
     return {
         manager._replace(api_version=SCALE_VERSION if manager.api_version else ""): Owned(
             _IN_SCALE, owned.time, SCALE_VERSION
@@ -168,20 +172,22 @@ def _as_scales(parents: Managed, path: tuple[str, ...]) -> Managed:
 
 
 def _as_parents(parents: Managed, scales: Managed, path: tuple[str, ...], api_version: str) -> Managed:
-    """The workload's entries, in which the replicas have the owners that the Scale's entries name."""
-    left = {manager: owned for manager, owned in scales.items() if has_field(owned.fields, ("f:spec", "f:replicas"))}
+    """Returns the workload's entries, in which the replicas have the owners that the Scale's entries name."""
+    remaining = {
+        manager: owned for manager, owned in scales.items() if has_field(owned.fields, ("f:spec", "f:replicas"))
+    }
     managed: Managed = {}
     for manager, owned in parents.items():
         if has_field(owned.fields, path):
             in_scale = manager._replace(api_version=SCALE_VERSION if manager.api_version else "")
-            if in_scale not in left:
+            if in_scale not in remaining:
                 rest = difference(owned.fields, set_of_path(path))
                 if rest:
                     managed[manager] = owned._replace(fields=rest)
                 continue
-            del left[in_scale]
+            del remaining[in_scale]
         managed[manager] = owned
-    for manager, owned in left.items():
+    for manager, owned in remaining.items():
         key = manager._replace(api_version=api_version if manager.api_version else "")
         managed[key] = Owned(set_of_path(path), owned.time, api_version)
     return managed

@@ -1,6 +1,6 @@
 """The TokenRequest API (POST serviceaccounts/NAME/token): issues a service account token.
 
-Messages and order of the checks: Kubernetes 1.36, registry/core/serviceaccount/storage.
+The messages and the order of the checks follow Kubernetes 1.36.
 
 Upstream: pkg/registry/core/serviceaccount/storage/token.go.
 """
@@ -36,7 +36,7 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
     schema = "authentication.v1.TokenRequest"
     token_request = await read_object_of(request, schema, _GROUP, options.field_validation)
     spec: Object = token_request.setdefault("spec", {})
-    _check_address(token_request, target)
+    _check_names(token_request, target)
     account = (await registry.get(target.resource, target.namespace, target.name)).obj
     if spec.get("expirationSeconds") is None:
         spec["expirationSeconds"] = DEFAULT_SECONDS
@@ -54,9 +54,9 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
         options.write,
         complete,
     )
-    spec = token_request["spec"]  # which webhooks may have changed
+    spec = token_request["spec"]  # webhooks may have changed it
     seconds = spec["expirationSeconds"]
-    _check_seconds(seconds)
+    _check_expiration(seconds)
     if accounts.max_seconds:
         seconds = min(seconds, accounts.max_seconds)
     audiences = spec["audiences"]
@@ -80,29 +80,32 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
     return object_response(request, result, 201)
 
 
-def _check_address(token_request: Object, target: RequestTarget) -> None:
+def _check_names(token_request: Object, target: RequestTarget) -> None:
     metadata = token_request.get("metadata") or {}
     for field, expected in (("name", target.name), ("namespace", target.namespace)):
         sent = metadata.get(field)
         if sent and sent != expected:
-            why = f"must match the service account {field} if specified"
-            raise invalid(_GROUP, "TokenRequest", target.name, [invalid_field(f"metadata.{field}", sent, why)])
+            message = f"must match the service account {field} if specified"
+            raise invalid(_GROUP, "TokenRequest", target.name, [invalid_field(f"metadata.{field}", sent, message)])
 
 
-def _check_seconds(seconds: int) -> None:
-    why = ""
+def _check_expiration(seconds: int) -> None:
+    message = ""
     if seconds < MIN_SECONDS:
-        why = "may not specify a duration less than 10 minutes"
+        message = "may not specify a duration less than 10 minutes"
     elif seconds > MAX_SECONDS:
-        why = "may not specify a duration larger than 2^32 seconds"
-    if why:
-        raise invalid(_GROUP, "TokenRequest", "", [invalid_field("spec.expirationSeconds", seconds, why)])
+        message = "may not specify a duration larger than 2^32 seconds"
+    if message:
+        raise invalid(_GROUP, "TokenRequest", "", [invalid_field("spec.expirationSeconds", seconds, message)])
 
 
 async def _find_bound(
     registry: Registry, target: RequestTarget, reference: Object
 ) -> tuple[tuple[str, Object] | None, Object | None]:
-    """The object that the token is bound to, as (kind, object), and the node of a pod. Raises NotFound, BadRequest, Conflict."""
+    """Returns the object that the token is bound to, as (kind, object), and the node of a pod.
+
+    Raises NotFound, BadRequest or Conflict.
+    """
     api_version, kind, name = (reference.get(field) or "" for field in ("apiVersion", "kind", "name"))
     group, version = split_api_version(api_version) if api_version else ("", "")
     plural = _BINDABLE.get(kind)
@@ -121,11 +124,11 @@ async def _find_bound(
             node = await _find_node(registry, spec["nodeName"])
     uid, expected = obj["metadata"].get("uid", ""), reference.get("uid") or ""
     if expected and expected != uid:
-        why = (
+        message = (
             f"the UID in the bound object reference ({expected}) does not match the UID in record. The object might have "
             "been deleted and then recreated"
         )
-        raise conflict(group, kind, name, why)
+        raise conflict(group, kind, name, message)
     return (kind.lower(), obj), node
 
 

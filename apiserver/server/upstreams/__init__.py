@@ -3,6 +3,8 @@
 services     finds the address of a server behind a Service
 connecting   connects to it, if necessary through the kubelet of its node
 sessions     HTTP over such connections
+
+Upstream: apiserver/pkg/util/webhook and apiserver/pkg/util/proxy.
 """
 
 from apiserver.server.upstreams.connecting import Upgrade, open_session, tls_context, upgrade

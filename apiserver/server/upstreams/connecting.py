@@ -4,6 +4,8 @@ The address of a pod on a real node is in a network that only its kubelet can re
 passes the bytes on over its Unix socket. TLS begins after that, between the API server and the pod.
 
 Errors have the messages of Go's net and tls packages, which users search for.
+
+Upstream: apiserver/pkg/server/egressselector.
 """
 
 from __future__ import annotations
@@ -33,8 +35,8 @@ P = TypeVar("P", bound=asyncio.BaseProtocol)
 CONNECT_S = 5.0
 MAX_HEAD_BYTES = 64 * 1024
 MAX_REJECTION_BYTES = 1024 * 1024
-"""How much of the body is read from a response that rejects an upgrade."""
-_EXPIRED, _WRONG_NAME = (9, 10), 62  # X509_V_ERR_… of OpenSSL
+"""The maximum body size that is read from a response that rejects an upgrade."""
+_EXPIRED, _HOSTNAME_MISMATCH = (9, 10), 62  # X509_V_ERR_… of OpenSSL
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 
 _REQUEST = "GET /portForward/{pod}?port={port} HTTP/1.1\r\nHost: kubelet\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
@@ -42,9 +44,12 @@ _REQUEST = "GET /portForward/{pod}?port={port} HTTP/1.1\r\nHost: kubelet\r\nConn
 
 @lru_cache(maxsize=64)
 def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: bytes = b"") -> ssl.SSLContext:
-    """The TLS settings for an Upstream. ca_bundle: PEM in base64, as in the field caBundle; "": the system CAs.
+    """Builds the TLS context for an Upstream. Raises ValueError for a bundle without a certificate.
 
-    certificate: the client certificate, with its key, in PEM. Raises ValueError for a bundle without a certificate.
+    Args:
+        ca_bundle: Base64-encoded PEM, as in the field caBundle; "" for the system CAs.
+        verifies: Whether to verify the server's certificate.
+        certificate: The client certificate and its key, in PEM.
     """
     try:
         certificates = base64.b64decode(ca_bundle) if verifies else b""
@@ -59,16 +64,16 @@ def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: byte
 
 
 async def connect_pod(path: str, pod: str, port: int) -> socket.socket:
-    """Connects to a port of a pod. path: the kubelet's socket. pod: "NAMESPACE/NAME". Raises OSError."""
+    """Connects to a port of the pod "NAMESPACE/NAME", through the kubelet's socket at `path`. Raises OSError."""
     loop = asyncio.get_running_loop()
     connection = await connect_local(path)
     try:
         await loop.sock_sendall(connection, _REQUEST.format(pod=quote(pod), port=port).encode())
         head = b""
-        while b"\r\n\r\n" not in head:  # the pod sends nothing before it is asked
+        while b"\r\n\r\n" not in head:  # the pod sends nothing before it receives a request
             received = await loop.sock_recv(connection, MAX_HEAD_BYTES)
             if not received or len(head) > MAX_HEAD_BYTES:
-                raise ConnectionResetError("the kubelet has hung up")
+                raise ConnectionResetError("the kubelet closed the connection")
             head += received
         if b" 101 " not in head.partition(b"\r\n")[0]:
             raise ConnectionRefusedError(head.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip())
@@ -81,9 +86,10 @@ async def connect_pod(path: str, pod: str, port: int) -> socket.socket:
 def open_session(
     upstream: Upstream, tls: ssl.SSLContext | None = None, *, keeps_connections: bool = False
 ) -> aiohttp.ClientSession:
-    """An HTTP session for URLs that begin with `upstream.url`. Must be closed. tls: for https, see `tls_context`.
+    """Opens an HTTP session for URLs that begin with `upstream.url`. The caller must close it.
 
-    keeps_connections: keeps idle connections for some seconds. Requests raise aiohttp.ClientError, and have no time limit.
+    `tls` comes from `tls_context`. `keeps_connections` enables keep-alive for some seconds. Requests raise
+    aiohttp.ClientError, and have no timeout.
     """
     from apiserver.server.upstreams.sessions import new_session  # imported lazily, because aiohttp takes 0.2 s to load
 
@@ -95,39 +101,39 @@ async def connect(
 ) -> tuple[asyncio.Transport, P]:
     """Connects a protocol object that `factory` makes. Raises ConnectionError."""
     loop = asyncio.get_running_loop()
-    parts = urlsplit(upstream.url)
-    host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
-    secured: dict[str, Any] = {}
-    if parts.scheme == "https":
-        secured = {"ssl": tls or tls_context(), "server_hostname": upstream.server_name or host}
-    where = f"dial tcp {host}:{port}"
+    parsed = urlsplit(upstream.url)
+    host, port = parsed.hostname or "", parsed.port or (443 if parsed.scheme == "https" else 80)
+    tls_options: dict[str, Any] = {}
+    if parsed.scheme == "https":
+        tls_options = {"ssl": tls or tls_context(), "server_hostname": upstream.server_name or host}
+    prefix = f"dial tcp {host}:{port}"
     try:
         async with asyncio.timeout(CONNECT_S):
             if upstream.socket and not upstream.pod:
                 return await loop.create_connection(factory, sock=await connect_local(upstream.socket))
             if upstream.socket:
                 connection = await connect_pod(upstream.socket, upstream.pod, port)
-                return await loop.create_unix_connection(factory, sock=connection, **secured)
-            return await loop.create_connection(factory, host, port, **secured)
+                return await loop.create_unix_connection(factory, sock=connection, **tls_options)
+            return await loop.create_connection(factory, host, port, **tls_options)
     except TimeoutError as error:
-        raise ConnectionError(f"{where}: i/o timeout") from error
+        raise ConnectionError(f"{prefix}: i/o timeout") from error
     except ssl.SSLError as error:
-        raise ConnectionError(_explain_tls(error, secured["server_hostname"])) from error
+        raise ConnectionError(_explain_tls(error, tls_options["server_hostname"])) from error
     except socket.gaierror as error:
         raise ConnectionError(f"dial tcp: lookup {host}: no such host") from error
     except OSError as error:
-        why = os.strerror(error.errno).lower() if error.errno else str(error)
-        raise ConnectionError(f"{where}: connect: {why}") from error
+        detail = os.strerror(error.errno).lower() if error.errno else str(error)
+        raise ConnectionError(f"{prefix}: connect: {detail}") from error
 
 
 def _explain_tls(error: ssl.SSLError, server_name: str) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
-        why = "certificate signed by unknown authority"
+        detail = "certificate signed by unknown authority"
         if error.verify_code in _EXPIRED:
-            why = "certificate has expired or is not yet valid"
-        elif error.verify_code == _WRONG_NAME:
-            why = f"certificate is not valid for {server_name}"
-        return f"tls: failed to verify certificate: x509: {why}"
+            detail = "certificate has expired or is not yet valid"
+        elif error.verify_code == _HOSTNAME_MISMATCH:
+            detail = f"certificate is not valid for {server_name}"
+        return f"tls: failed to verify certificate: x509: {detail}"
     if error.reason in _NO_TLS:
         return "http: server gave HTTP response to HTTPS client"
     return f"remote error: tls: {(error.reason or str(error)).lower().replace('_', ' ')}"
@@ -145,13 +151,13 @@ class Upgrade(NamedTuple):
 async def upgrade(
     upstream: Upstream, tls: ssl.SSLContext | None, method: str, target: str, headers: Iterable[tuple[str, str]]
 ) -> Upgrade:
-    """Sends an upgrade request on a connection of its own. Raises ConnectionError, and what `ask_upgrade` raises."""
+    """Sends an upgrade request on a connection of its own. Raises ConnectionError, and what `request_upgrade` raises."""
     reader = asyncio.StreamReader(MAX_HEAD_BYTES)
     transport, protocol = await connect(upstream, tls, lambda: asyncio.StreamReaderProtocol(reader))
     writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
     status = 0
     try:
-        status, response_headers = await ask_upgrade(reader, writer, method, target, headers)
+        status, response_headers = await request_upgrade(reader, writer, method, target, headers)
         if status == 101:
             return Upgrade(status, response_headers, streams=(reader, writer))
         body = await reader.read(min(int(response_headers.get("Content-Length") or 0), MAX_REJECTION_BYTES))
@@ -161,7 +167,7 @@ async def upgrade(
             writer.close()
 
 
-async def ask_upgrade(
+async def request_upgrade(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
     method: str,
@@ -174,7 +180,7 @@ async def ask_upgrade(
     """
     from http.client import (
         parse_headers,
-    )  # imported lazily, because few servers call others, and it loads the package email
+    )  # lazy import: it loads the email package, and few servers need it
 
     lines = [f"{name}: {value}" for name, value in headers]
     if any("\r" in line or "\n" in line for line in lines):  # such as the name of a user, from a certificate
@@ -183,7 +189,7 @@ async def ask_upgrade(
     try:
         first, _, rest = (await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n")
     except (asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-        raise ValueError("the server has hung up") from None
+        raise ValueError("the server closed the connection") from None
     protocol, _, status = first.partition(b" ")
     if not protocol.startswith(b"HTTP/") or not status[:3].isdigit():
         raise ValueError("the server does not respond in HTTP")

@@ -3,7 +3,7 @@
     the address that a test has set ─► else a ready endpoint ─┬─ a pod: through the kubelet of its node
                                                               └─ another server: directly
 
-Source of the messages: Kubernetes apiserver/pkg/util/proxy.
+Upstream: apiserver/pkg/util/proxy, which is also the source of the messages.
 """
 
 from __future__ import annotations
@@ -31,9 +31,11 @@ class ServiceLister(Protocol):
 class Upstream(NamedTuple):
     """A server that the API server calls.
 
-    url: scheme, host and port, without a path. server_name: the name that its certificate must have; "": the host of `url`.
-    socket: the Unix socket of the kubelet through which to connect; "": connect directly. pod: "NAMESPACE/NAME", the pod that the
-    kubelet should connect to; "": the kubelet is the server.
+    Attributes:
+        url: The scheme, host and port, without a path.
+        server_name: The name that its certificate must have; "" for the host of `url`.
+        socket: The Unix socket of the kubelet to connect through; "" to connect directly.
+        pod: The pod ("NAMESPACE/NAME") that the kubelet connects to; "" if the kubelet itself is the server.
     """
 
     url: str
@@ -43,7 +45,7 @@ class Upstream(NamedTuple):
 
 
 class ServiceAddresses:
-    """Finds servers behind Services. socket_of: returns the path of a kubelet's socket, given its Node; "" if there is none."""
+    """Resolves Services to servers. `socket_of` returns the path of a Node's kubelet socket, or ""."""
 
     def __init__(self, objects: ServiceLister, socket_of: Callable[[Object], str]) -> None:
         self._objects = objects
@@ -51,38 +53,38 @@ class ServiceAddresses:
         self._named: dict[str, str] = {}
 
     def name(self, service: str, url: str) -> None:
-        """Sets the address of a Service, which need not exist. service: "NAMESPACE/NAME". url: http or https; "" undoes it.
+        """Overrides the address of the Service "NAMESPACE/NAME", which need not exist.
 
-        Raises ValueError.
+        `url` is an http or https URL, or "" to remove the override. Raises ValueError.
         """
         namespace, _, name = service.partition("/")
         if not namespace or not name or "/" in name:
             raise ValueError(f"service {service!r}: expected NAMESPACE/NAME")
-        parts = urlsplit(url)
-        if url and (parts.scheme not in ("http", "https") or not parts.hostname or parts.path.strip("/")):
+        parsed = urlsplit(url)
+        if url and (parsed.scheme not in ("http", "https") or not parsed.hostname or parsed.path.strip("/")):
             raise ValueError(f"url {url!r}: expected http://HOST:PORT or https://HOST:PORT")
         self._named.pop(service, None)
         if url:
             self._named[service] = url.rstrip("/")
 
     def clear(self) -> None:
-        """Forgets all addresses that `name` has set."""
+        """Removes all overrides that `name` has set."""
         self._named.clear()
 
     def find_named(self, namespace: str, name: str) -> Upstream | None:
-        """The server whose address `name` has set."""
+        """Returns the server whose address `name` has set."""
         url = self._named.get(f"{namespace}/{name}")
         return None if url is None else Upstream(url, f"{name}.{namespace}.svc")
 
     async def resolve(
         self, namespace: str, name: str, port: int | str = 443, scheme: str = "https", *, only_inside: bool = False
     ) -> Upstream:
-        """Finds a server behind a Service.
+        """Finds a server behind a Service. Raises NotFound or ServiceUnavailable.
 
-        port: a port's number or name in the Service; "": the port without a name. Raises NotFound, ServiceUnavailable.
+        `port` is a port number or name of the Service, or "" for the unnamed port.
 
-        only_inside: ignores the type ExternalName, and endpoints with a host name. For requests of users, who must not reach
-        every host that the API server can.
+        `only_inside` ignores the type ExternalName, and endpoints with a host name. Use it for requests of users, who
+        must not reach every host that the API server can.
         """
         named = self.find_named(namespace, name)
         if named is not None:
@@ -117,7 +119,7 @@ class ServiceAddresses:
 
 
 def _ready(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]:
-    """The ready endpoints, with the number of their port."""
+    """Yields the ready endpoints, with the number of their port."""
     for each in slices:
         number = next((port["port"] for port in each.get("ports") or () if port.get("name", "") == port_name), None)
         for endpoint in each.get("endpoints") or ():

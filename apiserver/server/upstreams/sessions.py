@@ -8,7 +8,7 @@ from typing import Any
 import aiohttp
 
 Connect = Callable[[Callable[[], Any]], Awaitable[tuple[Any, Any]]]
-"""Connects a protocol object that the given function makes. Returns (transport, protocol). Raises OSError."""
+"""A dial function that takes a protocol factory, and returns (transport, protocol) or raises OSError."""
 
 
 class _Connector(aiohttp.BaseConnector):
@@ -17,12 +17,12 @@ class _Connector(aiohttp.BaseConnector):
         self._connect_protocol = connect
 
     async def _create_connection(self, *_: Any) -> Any:
-        """The method of a connector that aiohttp calls for each new connection."""
+        """Opens a new connection. aiohttp calls this method."""
         return (await self._connect_protocol(self._factory))[1]
 
 
 def new_session(connect: Connect, *, keeps_connections: bool = False) -> aiohttp.ClientSession:
-    """The session does not decompress bodies, and has no time limits. keeps_connections: see `open_session`."""
+    """Creates a session without decompression and timeouts. `keeps_connections` enables keep-alive."""
     return aiohttp.ClientSession(
         connector=_Connector(connect, keeps_connections=keeps_connections), cookie_jar=aiohttp.DummyCookieJar(),
         timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False,

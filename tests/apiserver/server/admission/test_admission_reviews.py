@@ -43,9 +43,9 @@ def test_valid_responses():
         ({"patch": "x", "patchType": "Merge"}, 'unsupported patch type "Merge"'),
         ({"patch": "x", "may_patch": False}, "validating webhook may not return response.patch"),
         ({"patchType": "x", "may_patch": False}, "validating webhook may not return response.patchType"),
-        ({"warnings": 7}, "response.warnings is no list"),
-        ({"status": {"code": "403"}}, "response.status.code is no int"),
-        ({"status": {"details": "x"}}, "response.status.details is no dict"),
+        ({"warnings": 7}, "response.warnings is not of type list"),
+        ({"status": {"code": "403"}}, "response.status.code is not of type int"),
+        ({"status": {"details": "x"}}, "response.status.details is not of type dict"),
     ],
 )
 def test_invalid_responses(response: Object, message: str):

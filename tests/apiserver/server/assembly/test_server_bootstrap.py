@@ -24,7 +24,7 @@ from kvcluster import AsyncCluster
 PLACE = ServerNetwork("10.0.0.1", 6443, True, ("10.96.0.0/16",))
 INITIAL = [
     *initial_objects(PLACE, {}, "2026-01-01T00:00:00Z"),
-    *initial_roles(for_machines=False),
+    *initial_roles(for_node_join=False),
     kubernetes_service(PLACE),
 ]
 

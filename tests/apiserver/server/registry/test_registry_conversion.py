@@ -40,7 +40,7 @@ async def test_webhooks_can_only_change_labels_and_annotations_in_the_metadata()
         ({"result": {"status": "Failed", "message": "no idea"}}, "failed: no idea"),
         ({"result": {}}, "failed: response.result.status was '', expected 'Success'"),
         ({"convertedObjects": []}, "returned 0 objects, expected 1"),
-        ({"convertedObjects": 7}, "failed: response.convertedObjects is no list"),
+        ({"convertedObjects": 7}, "failed: response.convertedObjects is not a list"),
         (
             {"convertedObjects": [OLD]},
             "returned invalid converted object: invalid groupVersion (expected ex.io/v2, received ex.io/v1)",

@@ -58,7 +58,7 @@ async def pass_intervals(
         if work is not None:
             await work()
 
-    running = asyncio.create_task(compaction.compact_regularly(kv, INTERVAL_S, begin, sleep))
+    running = asyncio.create_task(compaction.compact_periodically(kv, INTERVAL_S, begin, sleep))
     async with asyncio.timeout(WAIT_S):
         await over.wait()
     running.cancel()
@@ -79,7 +79,7 @@ async def test_deleted_objects_and_lists_are_freed_after_two_intervals():
                 await client.delete("configmaps", f"deleted-{number}", "default")
             await client.list("configmaps")
             assert count_deleted() >= COUNT and count_lists() > others
-            assert await pass_intervals(kv, 2, server.registry.forget_changes) == 2 * INTERVAL_S
+            assert await pass_intervals(kv, 2, server.registry.evict_changes) == 2 * INTERVAL_S
             async with asyncio.timeout(WAIT_S):
                 while count_deleted() > MAX_LEFT:  # noqa: ASYNC110 - the store frees its history in steps
                     await asyncio.sleep(0)

@@ -200,7 +200,7 @@ async def test_compacted_changes_are_not_delivered(store, cache):
     second = await store.replace(first, value("a", x=1))
     third = await store.replace(second, value("a", x=2))
     await next_events(watch_all(cache, first.revision - 1), 3)
-    cache.forget_changes(second.revision)
+    cache.evict_changes(second.revision)
     with pytest.raises(StatusError, match="too old resource version"):
         watch_all(cache, first.revision)
     assert await next_events(watch_all(cache, second.revision), 1) == [("MODIFIED", "a", third.revision)]
